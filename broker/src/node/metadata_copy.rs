@@ -5,6 +5,7 @@
 use log::data_dir::DataDir;
 use protocol::ids::{BatchNo, BrokerId, LinkId, Millis};
 use protocol::metadata::broker_copy::{BrokerCopy, FILE_NAME};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -76,6 +77,11 @@ pub(super) fn start(handles: &Handles, data: Arc<DataDir>, lease_ms: Millis) -> 
 fn read(data: &DataDir, name: &str) -> io::Result<BrokerCopy> {
     let file = data.storage().open(&data.root().join(name))?;
     BrokerCopy::decode(&file.read_new(0, file.len()? as usize)?).map_err(io::Error::other)
+}
+
+/// Whether the cluster had this feature when the copy was written. False without a readable copy, as after an upgrade.
+pub(super) fn allows(data: &DataDir, feature: Feature) -> bool {
+    read(data, FILE_NAME).is_ok_and(|copy| copy.image.cluster.allows(feature))
 }
 
 impl CopyFile {

@@ -8,10 +8,11 @@ use log::storage::Storage;
 use log::storage::reserve::{Reserve, ReservedStorage};
 use log::{JournalConfig, LogError, SparesConfig};
 use protocol::ids::TopicPartition;
+use protocol::metadata::features::Feature;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::StartError;
+use super::{StartError, metadata_copy};
 use crate::config::Config;
 use broker_engine::disk::checkpoints::{Checkpoints, NoCheckpoints, SledCheckpoints};
 use broker_engine::disk::recovery::{read_restart_state, recover_keeping};
@@ -49,7 +50,11 @@ impl OpenedStorage {
         let checkpoints = open_checkpoints(&data, &reserve, &restart_state)?;
         let mut registry = Registry::open(data.storage(), &data.registry_dir())?;
         let threads = if transport::machine::simulated().is_some() { 1 } else { RECOVERY_THREADS };
-        let recovered = recover_keeping(&data, &mut registry, &*checkpoints, threads)?;
+        let mut recovered = recover_keeping(&data, &mut registry, &*checkpoints, threads)?;
+        // If no repair came, a proved replica that the controllers cannot release would have to stop the broker.
+        if recovered.waits_for_repair() && !metadata_copy::allows(&data, Feature::DamagedReplicas) {
+            recovered.set_aside_waiting(&data, &mut registry)?;
+        }
         restart_state.found = recovered.found;
         let announced = Announced::load(&data)?;
         tracing::info!(

@@ -41,6 +41,30 @@ pub struct Recovered {
     pub found: BTreeMap<TopicPartition, Found>,
 }
 
+impl Recovered {
+    /// Whether a log has to be mended before its producers are known.
+    pub fn waits_for_repair(&self) -> bool {
+        self.partitions.values().any(|opened| opened.producers.is_none())
+    }
+
+    /// Sets those logs aside like any other damaged ones, so that they are not proved.
+    pub fn set_aside_waiting(&mut self, data: &DataDir, registry: &mut Registry) -> Result<(), LogError> {
+        let waiting: Vec<_> = self.partitions.values().filter(|it| it.producers.is_none()).map(|it| it.at).collect();
+        for at in waiting {
+            if let Some(damaged) = self.partitions.remove(&at) {
+                damaged.log.discard();
+            }
+            let to = damaged_logs::set_aside(data, at)?;
+            tracing::error!(partition = %at, to = %to.display(), "damaged: set aside, to be copied anew from its leader");
+            registry.record(&[(key(at), Event::SetAside)])?;
+            let (log, _) = data.open_partition(at.topic.0, at.partition, LogConfig::default())?;
+            self.partitions.insert(at, opened(at, (log, Some(Producers::default())), Entry::default(), true));
+            self.found.entry(at).and_modify(|found| found.whole = false);
+        }
+        Ok(())
+    }
+}
+
 /// Opens every partition directory that exists or should exist, `threads` at a time; with one, in order on the caller's
 /// thread. Damage of a partition is no error here.
 pub fn recover(

@@ -166,6 +166,43 @@ fn three_waiting_replicas_mend_each_other_without_a_leader() {
 }
 
 #[test]
+fn a_waiting_replica_leaves_the_isr_at_once_if_the_partition_can_go_on_without_it() {
+    for (id, leads) in [(1, true), (2, false)] {
+        let mut node = Node::start(id, 0, WIDE);
+        take(&mut node.core, trio());
+        node.run(0);
+        let report = node.partition().replica().withdrawal().expect("two others are in sync");
+        assert_eq!((report.log_end, report.damaged), (5, leads));
+        assert!(node.core.io.reports.contains(&at(10, 0)));
+        let isr = Some(vec![THIRD.broker]);
+        change(&mut node.core, PartitionChange { isr, ..elect(3) });
+        node.core.io.reports.clear();
+        node.run(STORE_RETRY_MS);
+        assert!(node.core.io.reports.is_empty());
+        node.mend(0, batch(0));
+        node.run(2 * STORE_RETRY_MS);
+        assert!(matches!(node.role(), RoleName::Follower(..)));
+        node.assert_knows(5);
+    }
+    assert_eq!(back_first().partition().replica().withdrawal(), None, "no other replica can lead");
+}
+
+#[test]
+fn a_start_that_may_not_wait_sets_the_log_aside_and_no_later_start_proves_the_empty_one() {
+    let Node { core, .. } = &mut Node::start(1, 0, WIDE);
+    core.recovered.clear();
+    let mut registry = Registry::open(core.data.storage(), &core.data.registry_dir()).expect("formatted");
+    for waits in [true, false] {
+        let mut recovered = recover(&core.data, &mut registry, &NoCheckpoints, 1).expect("recovers");
+        assert_eq!((recovered.waits_for_repair(), recovered.found[&at(10, 0)].whole), (waits, waits));
+        recovered.set_aside_waiting(&core.data, &mut registry).expect("a sound disk");
+        let (opened, found) = (&recovered.partitions[&at(10, 0)], recovered.found[&at(10, 0)]);
+        assert_eq!((opened.log.end_offset(), opened.damaged, found.whole), (0, true, false));
+        assert_eq!((recovered.waits_for_repair(), core.data.strays().expect("lists").len()), (false, 1));
+    }
+}
+
+#[test]
 fn a_waiting_replica_refuses_requests_and_reports_its_log_end_while_nobody_leads() {
     let mut node = back_first();
     node.core.check_leader(at(10, 0), RequestId(1), None, NOW);
