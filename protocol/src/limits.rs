@@ -51,8 +51,8 @@ pub const LINK_EPOCH_CHOICES: u32 = 1 << 11;
 /// Purged copies whose leader epochs are remembered, in case a link creates them again. Each costs about 25 bytes in a snapshot.
 pub const PURGED_COPIES_MAX: usize = 1_000;
 
-/// Purged topics whose ids are remembered for brokers that were away. Each costs 21 bytes in a snapshot, and a batch with a purge copies
-/// the list.
+/// Purged topics whose ids are remembered for brokers that were away. Each costs about 30 bytes in a snapshot, and a batch with a purge
+/// copies the list.
 pub const PURGED_TOPICS_MAX: usize = 10_000;
 
 /// The first leader epoch of a restored partition is one of so many, at random, from half of [`LINK_EPOCH_GAP`] above the backup's. That

@@ -111,8 +111,8 @@ impl MetadataImage {
     fn fold_purge(&mut self, topic: TopicId, delta: &mut Delta) {
         self.touch_topic(topic, delta);
         self.forget_foreign_logs(topic, delta);
-        self.topics.purge(topic);
         self.remember_purge(topic);
+        self.topics.purge(topic);
         self.forget_configs(ConfigResource::Topic(topic), delta);
     }
 

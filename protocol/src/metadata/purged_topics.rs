@@ -1,12 +1,14 @@
 //! The latest purged topics. A broker that was away gets a snapshot instead of the facts, and has to tell such a topic from one that is
 //! merely unknown.
 //!
-//! An id stays in the list if its topic is created again. It then means nothing until the next purge, which adds it once more.
+//! An entry stays in the list if a link creates its id again. It never stands for that later topic, which gets an entry of its own.
 
 use super::features::Feature;
 use super::image::MetadataImage;
 use super::legality::{Verdict, ensure};
-use crate::ids::TopicId;
+use super::recovery::epoch_floor;
+use super::topics::Partition;
+use crate::ids::{TopicId, TopicPartition};
 use crate::limits::PURGED_TOPICS_MAX;
 use std::sync::Arc;
 
@@ -14,29 +16,55 @@ use std::sync::Arc;
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct PurgedTopic {
     pub topic: TopicId,
+    pub created_ms: u64,
+    /// The most that any of its partitions [had](MetadataImage::elections_of).
+    pub elections: u32,
 }
 
 impl MetadataImage {
     /// Whether this topic is known to be gone by a purge. Only the last [`PURGED_TOPICS_MAX`] since [`Feature::PurgedTopics`] are.
     pub fn is_purged(&self, topic: TopicId) -> bool {
-        self.topics.get(topic).is_none() && self.topics.purged.iter().rev().any(|purged| *purged == topic)
+        self.topics.get(topic).is_none() && self.purges_of(topic).next_back().is_some()
     }
 
+    /// Whether this id was purged, but the topic that was created with it at this time is unknown. The controllers may have lost it.
+    pub fn has_purged_only_others(&self, topic: TopicId, created_ms: u64) -> bool {
+        let is_present = self.topics.get(topic).is_some_and(|present| present.created_ms == created_ms);
+        let is_remembered = || self.purges_of(topic).any(|purged| purged.created_ms == created_ms);
+        !is_present && !is_remembered() && self.purges_of(topic).next().is_some()
+    }
+
+    /// How far the leader epoch of the first topic with this id has got above the [`epoch_floor`], which no recovery lessens. 0 if that
+    /// is not known.
+    pub fn elections_of(&self, at: TopicPartition) -> u32 {
+        let purged = self.purges_of(at.topic).next().map(|purged| purged.elections);
+        purged.or_else(|| self.topics.partition(at).map(|state| self.above_floor(state))).unwrap_or(0)
+    }
+
+    fn above_floor(&self, state: &Partition) -> u32 {
+        state.leader_epoch.0.saturating_sub(epoch_floor(self.cluster.incarnation).0)
+    }
+
+    fn purges_of(&self, topic: TopicId) -> impl DoubleEndedIterator<Item = &PurgedTopic> {
+        self.topics.purged.iter().filter(move |purged| purged.topic == topic)
+    }
+
+    /// Call this while the topic is still there.
     pub(super) fn remember_purge(&mut self, topic: TopicId) {
-        if !self.cluster.allows(Feature::PurgedTopics) {
-            return;
-        }
+        let Some(entry) = self.topics.get(topic).filter(|_| self.cluster.allows(Feature::PurgedTopics)) else { return };
+        let elections = entry.partitions.iter().map(|state| self.above_floor(state)).max().unwrap_or(0);
+        let created_ms = entry.created_ms;
         let purged = Arc::make_mut(&mut self.topics.purged);
         if purged.len() == PURGED_TOPICS_MAX {
             purged.pop_front();
         }
-        purged.push_back(topic);
+        purged.push_back(PurgedTopic { topic, created_ms, elections });
     }
 
-    pub(super) fn restore_purge(&mut self, PurgedTopic { topic }: PurgedTopic) -> Verdict {
+    pub(super) fn restore_purge(&mut self, purged: PurgedTopic) -> Verdict {
         let has_room = self.topics.purged.len() < PURGED_TOPICS_MAX;
         ensure(has_room, || format!("more than {PURGED_TOPICS_MAX} purged topics"))?;
-        self.remember_purge(topic);
+        Arc::make_mut(&mut self.topics.purged).push_back(purged);
         Ok(())
     }
 }
@@ -82,6 +110,18 @@ mod tests {
     }
 
     #[test]
+    fn a_purge_does_not_stand_for_a_later_topic_with_that_id() {
+        let mut image = at_version(Feature::PurgedTopics.since());
+        let others = |image: &MetadataImage| [0, 5].map(|created_ms| image.has_purged_only_others(id(1), created_ms));
+        assert_eq!(others(&image), [false, false]);
+        create_and_purge(&mut image, id(1));
+        assert_eq!(others(&image), [false, true]);
+        let again = TopicCreated { topic: id(1), name: "t".to_owned(), replication_factor: 1, created_ms: 5 };
+        image.fold(&Fact::TopicCreated(again));
+        assert_eq!(others(&image), [false, false]);
+    }
+
+    #[test]
     fn nothing_is_remembered_while_older_nodes_may_read_the_snapshot() {
         let mut image = at_version(Feature::PurgedTopics.since() - 1);
         assert_eq!(create_and_purge(&mut image, id(1)), [false; 3]);
@@ -90,10 +130,12 @@ mod tests {
     #[test]
     fn a_snapshot_has_the_latest_purges_in_their_order() {
         let mut image = at_version(Feature::PurgedTopics.since());
-        (0..=PURGED_TOPICS_MAX).for_each(|number| image.remember_purge(id(number)));
+        let entry = |number| PurgedTopic { topic: id(number), created_ms: 300, elections: 7 };
+        (0..PURGED_TOPICS_MAX).try_for_each(|number| image.restore_purge(entry(number))).expect("there is room");
+        create_and_purge(&mut image, id(PURGED_TOPICS_MAX));
         let mut read = decode(encode(&image)).expect("it was just written");
         assert_eq!([0, 1, PURGED_TOPICS_MAX].map(|number| read.is_purged(id(number))), [false, true, true]);
         assert!(read == image);
-        assert!(read.restore_purge(PurgedTopic { topic: id(0) }).is_err());
+        assert!(read.restore_purge(entry(0)).is_err());
     }
 }

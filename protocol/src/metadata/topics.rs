@@ -5,6 +5,7 @@
 
 use super::former_readers::FormerReaders;
 use super::outline::Outlines;
+use super::purged_topics::PurgedTopic;
 use super::record::{Assignment, LeaderChange, PartitionChange, RecoveryState, TopicCreated, UncleanElection};
 use super::survival::Protection;
 use crate::ids::{BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicPartition};
@@ -170,7 +171,7 @@ pub struct TopicsImage {
     /// The deleted topics that another cluster owned.
     pub(super) copies: RedBlackTreeSetSync<TopicId>,
     /// The latest purged topics, oldest first.
-    pub(super) purged: Arc<VecDeque<TopicId>>,
+    pub(super) purged: Arc<VecDeque<PurgedTopic>>,
     pub(super) outlines: Outlines,
 }
 

@@ -26,7 +26,8 @@ const PAGE: &str = "incarnation";
 pub(super) struct Dating {
     floor: LeaderEpoch,
     lost_below: LeaderEpoch,
-    /// The partition's epoch in the last image that had it. 0 if the last recovery is known to have lost nothing.
+    /// The partition's epoch in the last image that had it, for versions that remember no purges. 0 if the last recovery is known to
+    /// have lost nothing.
     leader_epoch: LeaderEpoch,
     page: Page,
 }
@@ -44,6 +45,13 @@ enum Page {
 pub(crate) fn lost_below(cluster: &ClusterImage) -> LeaderEpoch {
     let floor = epoch_floor(cluster.incarnation);
     cluster.lossless_since.map_or(floor, |since| since.min(floor))
+}
+
+/// `agreed`, or 0 if it may be from before the recovery. Enough elections take an epoch above the floor of the next incarnation, and only
+/// the jump to the partition's last epoch shows its age then.
+pub(crate) fn credible(image: &MetadataImage, at: TopicPartition, agreed: LeaderEpoch) -> LeaderEpoch {
+    let last = LeaderEpoch(lost_below(&image.cluster).0.saturating_add(image.elections_of(at)));
+    if is_across_recovery(agreed, last) { LeaderEpoch(0) } else { agreed }
 }
 
 /// The age that one of this cluster's own epochs proves.
@@ -82,19 +90,20 @@ impl Partition {
         (self.dating.floor, self.dating.lost_below) = (epoch_floor(cluster.incarnation), lost_below(cluster));
     }
 
-    pub(crate) fn age(&self) -> LeaderEpoch {
+    /// Like [`of_log`].
+    pub(crate) fn age(&self, agreed: LeaderEpoch) -> LeaderEpoch {
         if self.replica.has_agreed() {
             return self.dating.floor;
         }
-        // Enough elections take an epoch above the floor of the next incarnation. Only the jump shows its age then.
-        let agreed = self.replica.agreed_epoch().filter(|epoch| !is_across_recovery(*epoch, self.dating.leader_epoch));
+        let agreed = Some(agreed).filter(|epoch| !is_across_recovery(*epoch, self.dating.leader_epoch));
         of_log(&self.log, self.at, agreed.unwrap_or_default())
     }
 
     /// Whether the log is of an earlier topic with this id, which a recovery may have lost.
     pub(super) fn is_of_lost_topic(&self, next: Provenance) -> bool {
         let is_earlier = self.log.provenance().topic_created_ms.is_some_and(|ms| Some(ms) != next.topic_created_ms);
-        is_earlier && self.age() < self.dating.lost_below
+        // The epochs of such a log prove nothing.
+        is_earlier && self.age(LeaderEpoch(0)) < self.dating.lost_below
     }
 
     /// For the end of each turn. After a crash, a purge would otherwise keep a log that is younger than the recovery.

@@ -105,8 +105,8 @@ pub(crate) fn list(
 }
 
 impl DamagedLog {
-    pub(crate) fn age(&self, data: &DataDir) -> LeaderEpoch {
-        age::of_damaged(data, &self.path, self.at, self.epoch)
+    pub(crate) fn age(&self, data: &DataDir, agreed: LeaderEpoch) -> LeaderEpoch {
+        age::of_damaged(data, &self.path, self.at, agreed)
     }
 
     /// Call this before [`Self::settle`].

@@ -92,7 +92,11 @@ impl LogNotice {
                 "no live topic lacks them",
                 if_needed,
             ),
-            Reported::TopicPurged => ("their topic was deleted and purged", "no live topic lacks them", if_needed),
+            Reported::TopicPurged => (
+                "their topic was deleted and purged, unless the controllers have lost its return",
+                "no live topic lacks them",
+                if_needed,
+            ),
             Reported::TopicUnknown => (
                 "the cluster does not know their topic, which was either purged, or created where a recovery has lost it",
                 "no live topic lacks them",

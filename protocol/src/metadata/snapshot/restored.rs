@@ -230,7 +230,7 @@ fn of_cluster(cluster: &ClusterImage) -> impl Iterator<Item = Restored> {
 
 fn of_deleted_topics(image: &MetadataImage) -> impl Iterator<Item = Restored> {
     let copies = image.topics.copies.iter().map(|topic| Restored::CopyRestored(DeletedCopy { topic: *topic }));
-    let purged = image.topics.purged.iter().map(|topic| Restored::PurgeRestored(PurgedTopic { topic: *topic }));
+    let purged = image.topics.purged.iter().copied().map(Restored::PurgeRestored);
     image.topics.readers.values().cloned().map(Restored::ReadersRestored).chain(copies).chain(purged)
 }
 

@@ -81,7 +81,7 @@ stored_structs! {
 
     struct DeletedCopyV1 for DeletedCopy { topic: Uuid }
 
-    struct PurgedTopicV1 for PurgedTopic { topic: Uuid }
+    struct PurgedTopicV1 for PurgedTopic { topic: Uuid, created_ms: u64, elections: u32 }
 
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 

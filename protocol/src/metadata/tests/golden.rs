@@ -288,7 +288,7 @@ fn restored() -> Vec<Restored> {
     .chain([Restored::CopyRestored(DeletedCopy { topic: topic() }), Restored::AnchorRestored(backup::ANCHOR)])
     .chain([Restored::SpentEpochsRestored(SpentEpochsRestored { topic: topic(), count: 300 })])
     .chain([Restored::LossyRestored(LossyRestored { at_ms: 300 })])
-    .chain([Restored::PurgeRestored(PurgedTopic { topic: topic() })])
+    .chain([Restored::PurgeRestored(PurgedTopic { topic: topic(), created_ms: 300, elections: 7 })])
     .collect()
 }
 

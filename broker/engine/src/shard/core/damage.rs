@@ -109,7 +109,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         let (mut waiting_logs, mut waiting_orphans) = (Vec::new(), Vec::new());
         for log in logs {
-            match self.is_missed(log.at, log.epoch, || log.age(&self.data)) {
+            match self.is_missed(log.at, log.epoch, |agreed| log.age(&self.data, agreed)) {
                 Some(is_reported) => match log.detach_former(&self.data) {
                     Ok(orphan) => {
                         orphans.extend(orphan);
@@ -169,7 +169,12 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     /// Whether the cluster may lack acknowledged records that the leader of this epoch had. None: that depends on the next election.
-    fn is_missed(&self, at: TopicPartition, epoch: LeaderEpoch, age: impl FnOnce() -> LeaderEpoch) -> Option<bool> {
+    fn is_missed(
+        &self,
+        at: TopicPartition,
+        epoch: LeaderEpoch,
+        age: impl FnOnce(LeaderEpoch) -> LeaderEpoch,
+    ) -> Option<bool> {
         if self.may_have_lost(at, epoch, age) {
             return Some(true);
         }
@@ -183,7 +188,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     /// Like [`Self::is_missed`]. The log was kept because too few others had its records, so it waits until the next copy is in sync.
     fn is_orphan_missed(&self, orphan: &Orphan) -> Option<bool> {
         let epoch = orphan.agreement.epoch;
-        let is_missed = self.is_missed(orphan.at, epoch, || age::of_epoch(epoch));
+        let is_missed = self.is_missed(orphan.at, epoch, age::of_epoch);
         let Some(state) = self.image.topics.partition(orphan.at) else { return is_missed };
         // An observer never joins the ISR, unless it is promoted.
         let is_needed = state.is_electable(self.me) || (state.observers.contains(&self.me) && state.isr.len() < 2);

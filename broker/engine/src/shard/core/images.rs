@@ -183,8 +183,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         let agreement = self.log_of(at).map_or(Ok(None), |log| former::Agreement::of(log, &self.data))?;
         let age_of = |epoch| self.log_of(at).map(|log| age::of_log(log, at, epoch)).unwrap_or_default();
         let awaits_resync = self.pending_rewind(at).is_some_and(|(_, is_reported)| is_reported);
-        let in_doubt =
-            agreement.filter(|former| awaits_resync || self.may_have_lost(at, former.epoch, || age_of(former.epoch)));
+        let in_doubt = agreement.filter(|former| awaits_resync || self.may_have_lost(at, former.epoch, age_of));
         let Some((agreement, kind)) = in_doubt.zip(kind) else { return Ok(()) };
         match self.recovered.get_mut(&at) {
             Some(opened) => agreement.report(&mut opened.log, &self.data, at, kind),
@@ -202,7 +201,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             None => log.epochs().last().map(|last| LeaderEpoch(last.epoch)).max(agreement::recall(log, at)),
         };
         let agreed = agreed.filter(|_| !offsets.is_empty())?;
-        let age = || self.partition(at).map_or_else(|| age::of_log(log, at, agreed), Partition::age);
+        let age = |epoch| self.partition(at).map_or_else(|| age::of_log(log, at, epoch), |open| open.age(epoch));
         if self.may_have_lost(at, agreed, age) {
             return Some(offsets);
         }
@@ -229,12 +228,12 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     /// Whether a recovery or an election may have lost records that were acknowledged up to this epoch. If their partition is gone, only
-    /// their [age](crate::partition::age) counts, so it does not matter which images this broker has seen.
+    /// their [age](crate::partition::age) counts, so it does not matter which images this broker has seen. `age` gets the epoch to go by.
     pub(super) fn may_have_lost(
         &self,
         at: TopicPartition,
         agreed: LeaderEpoch,
-        age: impl FnOnce() -> LeaderEpoch,
+        age: impl FnOnce(LeaderEpoch) -> LeaderEpoch,
     ) -> bool {
         let created = self.log_of(at).and_then(|log| log.provenance().topic_created_ms);
         let is_wanted = self.image.topics.get(at.topic).is_some_and(|topic| {
@@ -243,8 +242,12 @@ impl<Io: CoreIo> ShardCore<Io> {
         if let Some(view) = PartitionView::of(&self.image, at, self.me).filter(|_| is_wanted) {
             return view.may_lack(agreed) || view.predates_unclean(agreed);
         }
+        // Controllers that were set back begin no new incarnation, so no age shows that they have lost a topic.
+        if created.is_some_and(|ms| self.image.has_purged_only_others(at.topic, ms)) {
+            return true;
+        }
         let lost_below = age::lost_below(&self.image.cluster);
-        lost_below.0 > 0 && age() < lost_below
+        lost_below.0 > 0 && age(age::credible(&self.image, at, agreed)) < lost_below
     }
 
     /// Closes the partition and moves its directory to the strays. If it has overruled offsets, health reports it as this `kind`.

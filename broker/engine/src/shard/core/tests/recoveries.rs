@@ -12,7 +12,7 @@ use protocol::metadata::features::Feature;
 use protocol::metadata::links::{Link, Patterns, Terms};
 use protocol::metadata::record::{
     BrokerRef, EpochsRaised, Fact, LeaderChange, METADATA_VERSION_MAX, PartitionChange, PartitionsChanged, RaisedEpoch,
-    RecoveryState, TopicLinked, TopicPurged,
+    RecoveryState, TopicDiscarded, TopicLinked, TopicPurged,
 };
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -380,5 +380,37 @@ fn a_purge_keeps_a_log_from_before_a_recovery_although_its_partition_has_had_tho
             take(&mut core, image.clone());
         }
         assert_eq!(lose_topic(&mut core, recovered.clone(), true), expected, "epoch {epoch}");
+    }
+}
+
+#[test]
+fn a_log_whose_epochs_have_passed_the_next_floor_is_kept_by_a_broker_that_never_saw_its_topic_again() {
+    let again = |image: MetadataImage| begin_again(&image, image.cluster.incarnation, 3);
+    let (recovered, topic) = (again(again(recovered_image(None))), alone().topic);
+    let mut discarded = recovered.clone();
+    discarded.fold(&Fact::TopicDeleted(TopicDeleted { topic, at_ms: 1 }));
+    discarded.fold(&Fact::TopicDiscarded(TopicDiscarded { topic }));
+    let mut failed_over = begin_again(&recovered, next_incarnation(recovered.cluster.incarnation, 7), 3);
+    failed_over.cluster.lossless_since = Some(LeaderEpoch(RECOVERY_GAP));
+    for image in [discarded, without_topic(recovered, true), without_topic(failed_over, true)] {
+        for (epoch, expected) in [(2 * RECOVERY_GAP, (2, 0)), (3 * RECOVERY_GAP, (0, 1))] {
+            let mut core = core(&MemStorage::new());
+            find_in_epoch(&mut core, epoch);
+            take(&mut core, image.clone());
+            assert_eq!((reported(&core), core.data.removed().expect("lists").len()), expected, "epoch {epoch}");
+        }
+    }
+}
+
+#[test]
+fn controllers_that_were_set_back_to_a_purge_do_not_delete_the_topic_that_a_link_has_created_since() {
+    let mut image = image();
+    image.cluster.metadata_version = METADATA_VERSION_MAX;
+    let purged_ms = image.topics.get(alone().topic).expect("it was created").created_ms;
+    for (created_ms, expected) in [(purged_ms + 1, (2, 0)), (purged_ms, (0, 1))] {
+        let mut core = core(&MemStorage::new());
+        find_copy(&mut core, LINK_EPOCH_GAP, created_ms);
+        take(&mut core, without_topic(image.clone(), true));
+        assert_eq!((reported(&core), core.data.removed().expect("lists").len()), expected);
     }
 }
