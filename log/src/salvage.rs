@@ -28,6 +28,13 @@ use reader::{Intact, Reached, Reader, read_header};
 /// No log has this basis. So a replica with it copies anew as a follower, and makes all others copy from it as a leader.
 const UNIQUE_BASIS: Basis = Basis { end: u64::MAX, epoch: 0, edition: 0 };
 
+impl Basis {
+    /// True for a salvaged log and for every replica that has copied it, since it begins an edition when it is elected.
+    pub(crate) fn may_be_salvaged(self) -> bool {
+        self == UNIQUE_BASIS || self.edition > 0
+    }
+}
+
 /// What is left of a damaged log.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Salvage {

@@ -9,7 +9,7 @@ use log::retention::Arrival;
 use log::salvage::{DamagedFiles, Salvage};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
-use log::{Log, LogConfig, Provenance, Verify};
+use log::{Basis, CompactionRules, Log, LogConfig, Provenance, Verify};
 use protocol::batch::{BatchBuilder, Compression, Header, keys, set_transactional, stamp};
 
 use crate::common::{batch, disk, log_dir, open, read_all, tiny};
@@ -288,6 +288,61 @@ fn several_holes_raise_what_is_forgotten_even_if_compaction_had_reached_the_end(
         assert_eq!((found.offsets, found.forgotten), (0..8, if lost.len() > 1 { after } else { 0 }));
         let (log, _) = Log::open(Arc::new(disk), Path::new("/data/new"), tiny()).expect("it is sound");
         assert_eq!((log.forgotten(), log.provenance()), (after, provenance));
+    }
+}
+
+/// A value, its tombstone at offset 1, and records of another key up to `end`.
+fn with_deleted_key(end: u64) -> Vec<Vec<u8>> {
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.push(1_000_010, Some(b"5".as_slice()), None, &[]).expect("small record");
+    let mut tombstone = builder.build().expect("small batch");
+    stamp(&mut tombstone, 1, 1);
+    [batch(0, 1, 1, 20, 5), tombstone].into_iter().chain((2..end).map(|base| batch(base, 1, 1, 20, 7))).collect()
+}
+
+/// Appends a record and compacts. Returns whether the tombstone at offset 1 is left, and what the log has forgotten.
+fn compact_further(log: &mut Log, replicated: u64) -> (bool, u64) {
+    let end = log.end_offset();
+    log.append(end, &batch(end, 1, 1, 20, 7)).expect("append");
+    log.roll().expect("roll");
+    log.sync().expect("sync");
+    compact(log, CompactionRules { replicated, ..eager(1) }).expect("a sound disk");
+    let is_left = read_all(log).iter().map(|batch| header(batch)).any(|it| it.base_offset == 1 && it.record_count > 0);
+    (is_left, log.forgotten())
+}
+
+#[test]
+fn removing_a_tombstone_below_the_last_hole_changes_what_is_forgotten() {
+    let written = with_deleted_key(8);
+    let (disk, files) = stored(&written);
+    for lost in [3, 6] {
+        let end: u64 = written[..=lost].iter().map(|batch| batch.len() as u64).sum();
+        disk.flip(&files[0], SEGMENT_HEADER_BYTES + end - 1, 1).expect("it exists");
+    }
+    assert_eq!(salvaged(&disk).0.forgotten, 7);
+    let reopen = || Log::open(Arc::new(disk.clone()), Path::new("/data/new"), tiny()).expect("it is sound").0;
+    let mut log = reopen();
+    assert_eq!(compact_further(&mut log, u64::MAX), (true, 7));
+    assert_eq!(compact_further(&mut log, 7), (true, 7), "a follower that ends there would have to copy anew");
+    assert_eq!(compact_further(&mut log, 8), (false, 8));
+    assert_eq!(compact_further(&mut log, u64::MAX), (false, 8), "no other one went");
+    drop(log);
+    disk.crash(&mut || false);
+    assert_eq!(reopen().forgotten(), 8);
+}
+
+#[test]
+fn a_copy_of_a_salvaged_log_forgets_more_once_it_is_compacted_that_far_and_an_ordinary_copy_does_not() {
+    let salvaged = [(true, 5), (true, 5), (true, 5), (false, 6)];
+    let ordinary = [(true, 5), (false, 5), (false, 5), (false, 5)];
+    for (edition, expected) in [(1, salvaged), (0, ordinary)] {
+        let (mut log, _) = open(&disk(), tiny());
+        log.reset_for_copy(0, 5).expect("reset");
+        log.store_basis(Basis { end: 3, epoch: 1, edition }).expect("a sound disk");
+        with_deleted_key(3).iter().for_each(|batch| log.append(log.end_offset(), batch).expect("append"));
+        for (round, state) in expected.into_iter().enumerate() {
+            assert_eq!(compact_further(&mut log, u64::MAX), state, "edition {edition}, round {round}");
+        }
     }
 }
 
