@@ -1,13 +1,28 @@
-//! Deleted topics can be restored.
+//! Deleted topics can be restored, and purged ones leave no files.
 
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::{Options, TestCluster};
+use integration_tests::kit::{Options, TestCluster, eventually};
 use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// A restored topic must have leaders within this time.
 const RESTORED_WITHIN: Duration = Duration::from_secs(5);
+
+/// What is named after a topic's id in a folder and its subfolders, which a broker may be changing.
+pub(crate) fn traces(folder: &Path, topic_id: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().contains(topic_id) {
+            found.push(entry.path());
+        } else {
+            found.extend(traces(&entry.path(), topic_id));
+        }
+    }
+    found
+}
 
 #[test]
 fn a_deleted_topic_can_be_restored_after_all_brokers_restarted() {
@@ -34,4 +49,41 @@ fn a_deleted_topic_can_be_restored_after_all_brokers_restarted() {
     cluster.produce("orders-again", 2_000..2_100);
     assert_eq!(cluster.consume("orders-again"), (0..2_100).collect());
     assert_eq!(cluster.consume("orders"), BTreeSet::new());
+}
+
+#[test]
+fn a_broker_that_was_stopped_during_a_purge_deletes_the_files_when_it_returns() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    cluster.run("config set delete.grace.ms=100");
+    for topic in ["orders", "invoices"] {
+        cluster.run(&["topic", "create", topic, "--partitions", "1", "--replicas", "3"]);
+        cluster.produce(topic, 0..1_000);
+    }
+    cluster.await_in_sync(3);
+    let away = NodeName::broker(3);
+    cluster.stop(away);
+
+    let deleted = cluster.json("topic delete orders --yes");
+    let id = deleted["deleted"][0]["topic_id"].as_str().expect("the command names the id");
+    eventually("the topic is purged", || match cluster.try_run("topic list --deleted")? {
+        listed if listed.contains(id) => Err(listed),
+        _ => Ok(()),
+    });
+    // In the order in which a log moves through them, so that none is missed on its way.
+    let left = |broker: NodeName| {
+        ["partitions", "removed", "strays"].map(|folder| traces(&cluster.data_dir(broker).join(folder), id)).concat()
+    };
+    assert_eq!(left(away).len(), 1, "the stopped broker still has its log");
+
+    cluster.start_nodes(&[away]);
+    for broker in [1, 2, 3].map(NodeName::broker) {
+        eventually(&format!("{broker} has nothing of the topic"), || match left(broker) {
+            found if found.is_empty() => Ok(()),
+            found => Err(format!("{found:?}")),
+        });
+    }
+    cluster.await_in_sync(3);
+    cluster.await_output("cluster health", "healthy", |health| health.starts_with("healthy"));
+    assert_eq!(left(away), Vec::<PathBuf>::new());
+    assert_eq!(cluster.consume("invoices"), (0..1_000).collect());
 }

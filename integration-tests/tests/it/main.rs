@@ -22,6 +22,7 @@ mod main_job;
 mod operator;
 #[cfg(feature = "planted-bugs")]
 mod planted_bugs;
+mod rebuild;
 mod recovery;
 mod regions;
 mod repair;
