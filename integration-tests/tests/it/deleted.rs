@@ -1,7 +1,7 @@
 //! Deleted topics can be restored, and purged ones leave no files.
 
 use crate::program;
-use deploy::dev::layout::NodeName;
+use deploy::dev::layout::{NodeName, Role};
 use integration_tests::kit::{Options, TestCluster, eventually};
 use std::collections::BTreeSet;
 use std::fs;
@@ -51,10 +51,27 @@ fn a_deleted_topic_can_be_restored_after_all_brokers_restarted() {
     assert_eq!(cluster.consume("orders"), BTreeSet::new());
 }
 
+/// Restarts the controllers from snapshots. Otherwise they send a starting broker their short history, and with it every fact.
+fn forget_history(cluster: &TestCluster) {
+    let controllers = cluster.of_role(Role::Controller);
+    let has_snapshot = |name: &NodeName| cluster.metric(*name, "seawall_controller_raft_snapshot_index") > 0.0;
+    let mut changes = 0;
+    eventually("every controller has a snapshot", || {
+        if controllers.iter().all(has_snapshot) {
+            return Ok(());
+        }
+        changes += 1;
+        cluster.try_run(&format!("config set scrub.bytes.per.second={} --yes", 4_000_000 + changes))?;
+        Err(format!("not after {changes} changes"))
+    });
+    cluster.kill_together(&controllers);
+    cluster.start_nodes(&controllers);
+}
+
 #[test]
 fn a_broker_that_was_stopped_during_a_purge_deletes_the_files_when_it_returns() {
-    let cluster = TestCluster::start(program(), &Options::default());
-    cluster.run("config set delete.grace.ms=100");
+    let cluster = TestCluster::start(program(), &Options::default().with(&["controller:snapshot.every=10"]));
+    cluster.run("config set delete.grace.ms=100 --yes");
     for topic in ["orders", "invoices"] {
         cluster.run(&["topic", "create", topic, "--partitions", "1", "--replicas", "3"]);
         cluster.produce(topic, 0..1_000);
@@ -75,6 +92,7 @@ fn a_broker_that_was_stopped_during_a_purge_deletes_the_files_when_it_returns() 
     };
     assert_eq!(left(away).len(), 1, "the stopped broker still has its log");
 
+    forget_history(&cluster);
     cluster.start_nodes(&[away]);
     for broker in [1, 2, 3].map(NodeName::broker) {
         eventually(&format!("{broker} has nothing of the topic"), || match left(broker) {
