@@ -210,6 +210,8 @@ impl Worker {
         if simulated().is_some() {
             return Ok(Self(Kind::Task(tokio::task::spawn_local(begin()?))));
         }
+        // Unoptimised code copies the work in every frame that passes it on, and those frames last as long as the thread.
+        let begin: Box<dyn FnOnce() -> _ + Send> = Box::new(move || begin().map(Box::pin));
         let no_thread = |name: &str, source: io::Error| E::from(SpawnError { name: name.to_owned(), source });
         let (begun, beginning) = std::sync::mpsc::sync_channel::<Result<(), E>>(1);
         let thread_name = name.to_owned();
@@ -256,6 +258,14 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn large_work_does_not_overflow_the_stack_of_its_thread() {
+        let state: [u8; 112 << 10] = std::array::from_fn(|_| 7);
+        let work = async move { assert_eq!(std::hint::black_box(&state).last(), Some(&7)) };
+        let worker = Worker::start("large", move || Ok::<_, io::Error>(work)).expect("threads start");
+        assert!(worker.join().await);
+    }
 
     #[tokio::test]
     async fn a_worker_runs_until_its_queue_ends_and_is_joined() {
