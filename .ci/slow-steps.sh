@@ -122,7 +122,7 @@ readonly KUBERNETES_VALIDATE=1.37.0
 # `validator VENV`: installs the validator into VENV unless it is there. `set -e` has no effect in it: it is called as a condition.
 validator() {
   "$1/bin/kubernetes-validate" --version >/dev/null 2>&1 && return
-  python3 -m venv "$1" && "$1/bin/pip" install -q "kubernetes-validate==${KUBERNETES_VALIDATE}" "setuptools<81"
+  python3 -m venv --clear "$1" && "$1/bin/pip" install -q "kubernetes-validate==${KUBERNETES_VALIDATE}"
 }
 
 # Drives the console in Chromium, and compares each of its actions with the command that it shows.

@@ -32,7 +32,7 @@ class Session:
         self.filled: list[tuple[Command, list[str]]] = []
         (scratch / "profile").touch()
 
-    def start(self, machine: str, text: str) -> tuple["subprocess.Popen[bytes]", Path]:
+    def start(self, machine: str, text: str) -> tuple[subprocess.Popen[bytes], Path]:
         """Starts a command with the variables and the directory that the machine's previous one left, and returns where its output goes."""
         profile, state = (shlex.quote(str(p)) for p in [self.scratch / "profile", sandbox.folder(self.scratch, machine) / "shell"])
         script = f"""set -a; . {profile}; [ ! -e {state} ] || . {state}; cd "$PWD"; set +a

@@ -4,9 +4,7 @@ import subprocess
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
-T = TypeVar("T")
 Done = subprocess.CompletedProcess[str]
 # In seconds, and long enough for a slow, busy machine. Only a failing test waits that long.
 PATIENCE = 120
@@ -35,7 +33,7 @@ def expect_once(what: str, found: Iterable[int], expected: Iterable[int]) -> Non
         raise Failure(wrong)
 
 
-def wait_for(what: str | Callable[[], str], seconds: float, probe: Callable[[], T | None], pause: float = 0.1) -> T:
+def wait_for[T](what: str | Callable[[], str], seconds: float, probe: Callable[[], T | None], pause: float = 0.1) -> T:
     """Repeats `probe` until it returns something true."""
     deadline = time.monotonic() + seconds
     while not (found := probe()):

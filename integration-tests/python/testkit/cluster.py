@@ -14,7 +14,7 @@ from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
-from .checks import PATIENCE, Failure, T, wait_for
+from .checks import PATIENCE, Failure, wait_for
 
 Settings = dict[str, Any]
 PARTITIONS, REPLICAS = 6, 3
@@ -65,7 +65,7 @@ class Cluster:
     def admin(self) -> AdminClient:
         return AdminClient(self.client)
 
-    def wait(self, what: str | Callable[[], str], probe: Callable[[], T | None], pause: float = 0.2) -> T:
+    def wait[T](self, what: str | Callable[[], str], probe: Callable[[], T | None], pause: float = 0.2) -> T:
         return wait_for(what, self.patience, probe, pause)
 
     def has_brokers(self, count: int) -> bool:

@@ -9,7 +9,7 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
-from .checks import Failure, T, wait_for
+from .checks import Failure, wait_for
 from .cluster import Settings
 
 FLUSH_SECONDS = 120
@@ -102,7 +102,7 @@ def number_in(record: Message) -> int:
     return int(record.value() or b"")
 
 
-def persistently(call: Callable[..., T], *arguments: object) -> T:
+def persistently[T](call: Callable[..., T], *arguments: object) -> T:
     """Calls again after temporary errors."""
     while True:
         try:

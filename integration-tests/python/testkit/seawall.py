@@ -108,7 +108,7 @@ class Dev(Seawall):
         self.dev("--detach", *(flag for flag in ("--no-console", "--no-kafka-port") if flag in offered), *arguments)
         self.bootstrap = ",".join(self.addresses("broker"))
 
-    def in_region(self, region: str) -> "Dev":
+    def in_region(self, region: str) -> Dev:
         part = Dev(self.program, self.folder)
         part.region = region
         part.connect_to(part.addresses("broker"))

@@ -28,7 +28,7 @@ class Store:
 
     keys: dict[str, str]
 
-    def but(self, changes: dict[str, str]) -> "Store":
+    def but(self, changes: dict[str, str]) -> Store:
         return replace(self, keys=self.keys | changes)
 
     @property
