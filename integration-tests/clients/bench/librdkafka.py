@@ -171,7 +171,7 @@ class Total(ctypes.Structure):
 def compile_count():
     with tempfile.TemporaryDirectory() as folder:
         library = f"{folder}/count.so"
-        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("count.c")], check=True)
+        subprocess.run(["cc", "-std=c23", "-O2", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("count.c")], check=True)
         return ctypes.CDLL(library).count
 
 

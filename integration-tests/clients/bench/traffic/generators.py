@@ -78,7 +78,7 @@ class Generators:
         folder.mkdir()
         library = Path(librdkafka.LIBRARY._name)
         link = [str(library), f"-Wl,-rpath,{library.parent}"]
-        subprocess.run(["cc", "-std=c2x", "-O2", "-pthread", "-o", folder / "paced", HERE / "paced.c", *link], check=True)
+        subprocess.run(["cc", "-std=c23", "-O2", "-pthread", "-o", folder / "paced", HERE / "paced.c", *link], check=True)
         subprocess.run(["go", "-C", HERE / "crowd", "build", "-o", folder / "crowd"], env=os.environ | {"CGO_ENABLED": "0"}, check=True)
         librdkafka.compile_count()
         self.text = ctypes.create_string_buffer(events(), TEXT_BYTES)

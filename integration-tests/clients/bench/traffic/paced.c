@@ -15,13 +15,13 @@
 
 #include "rdkafka.h"
 
-enum { RECORD_BYTES = 1024 };
-static const double NANOS = 1e9;
+static constexpr int RECORD_BYTES = 1024;
+static constexpr double NANOS = 1e9;
 
 static atomic_long acknowledged, requests;
 static char payload[RECORD_BYTES];
 
-static _Noreturn void fail(const char *what, const char *why) {
+[[noreturn]] static void fail(const char *what, const char *why) {
     fprintf(stderr, "paced: %s: %s\n", what, why);
     _Exit(1);
 }
@@ -41,7 +41,7 @@ static int64_t now(clockid_t clock) {
 
 static void sleep_until(int64_t due) {
     struct timespec time = {due / (int64_t)NANOS, due % (int64_t)NANOS};
-    while (now(CLOCK_MONOTONIC) < due) clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &time, NULL);
+    while (now(CLOCK_MONOTONIC) < due) clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &time, nullptr);
 }
 
 /* A record's note holds its planned send time, and from here on its latency. */
@@ -58,7 +58,7 @@ static int count_request(client *, int, const char *, int32_t, int16_t api_key, 
 }
 
 static int count_requests(client *producer, const config *, void *, char *, size_t) {
-    return rd_kafka_interceptor_add_on_request_sent(producer, "count", count_request, NULL);
+    return rd_kafka_interceptor_add_on_request_sent(producer, "count", count_request, nullptr);
 }
 
 static client *new_producer(const char *brokers) {
@@ -77,7 +77,7 @@ static client *new_producer(const char *brokers) {
         if (rd_kafka_conf_set(conf, settings[i][0], settings[i][1], error, sizeof error)) fail(settings[i][0], error);
     }
     rd_kafka_conf_set_dr_msg_cb(conf, delivered);
-    int refused = rd_kafka_conf_interceptor_add_on_new(conf, "count", count_requests, NULL);
+    int refused = rd_kafka_conf_interceptor_add_on_new(conf, "count", count_requests, nullptr);
     if (refused) fail("cannot count requests", rd_kafka_err2str(refused));
     client *producer = rd_kafka_new(PRODUCER, conf, error, sizeof error);
     if (!producer) fail("cannot create a producer", error);
@@ -86,11 +86,11 @@ static client *new_producer(const char *brokers) {
 
 static void *poll_deliveries(void *producer) {
     for (;;) rd_kafka_poll(producer, 1000);
-    return NULL;
+    return nullptr;
 }
 
 static void send_record(topic *to, long partition, int64_t *note) {
-    if (rd_kafka_produce(to, (int32_t)partition, 0, payload, sizeof payload, NULL, 0, note)) {
+    if (rd_kafka_produce(to, (int32_t)partition, 0, payload, sizeof payload, nullptr, 0, note)) {
         fail("librdkafka refused a record", rd_kafka_err2str(rd_kafka_last_error()));
     }
 }
@@ -117,11 +117,11 @@ int main(int count, char **arguments) {
     for (size_t i = 0; i < sizeof payload; i++) payload[i] = (char)random();
 
     client *producer = new_producer(arguments[1]);
-    topic *to = rd_kafka_topic_new(producer, arguments[2], NULL);
+    topic *to = rd_kafka_topic_new(producer, arguments[2], nullptr);
     if (!to) fail(arguments[2], rd_kafka_err2str(rd_kafka_last_error()));
     pthread_t poller;
-    if (pthread_create(&poller, NULL, poll_deliveries, producer)) fail("pthread_create", "cannot start a thread");
-    for (long partition = 0; partition < partitions; partition++) send_record(to, partition, NULL);
+    if (pthread_create(&poller, nullptr, poll_deliveries, producer)) fail("pthread_create", "cannot start a thread");
+    for (long partition = 0; partition < partitions; partition++) send_record(to, partition, nullptr);
     wait_for(partitions);
     acknowledged = 0;
     requests = 0;
