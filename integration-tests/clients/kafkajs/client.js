@@ -3,10 +3,10 @@
 
 const { randomUUID } = require('node:crypto')
 const { isDeepStrictEqual } = require('node:util')
+const { zstdCompressSync, zstdDecompressSync } = require('node:zlib')
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes, Kafka, logLevel } = require('kafkajs')
 const lz4 = require('lz4-napi')
 const snappy = require('kafkajs-snappy')
-const zstd = require('@bokuweb/zstd-wasm')
 
 CompressionCodecs[CompressionTypes.Snappy] = snappy
 CompressionCodecs[CompressionTypes.LZ4] = () => ({
@@ -14,8 +14,8 @@ CompressionCodecs[CompressionTypes.LZ4] = () => ({
   decompress: async buffer => lz4.decompressFrame(buffer),
 })
 CompressionCodecs[CompressionTypes.ZSTD] = () => ({
-  compress: async encoder => Buffer.from(zstd.compress(encoder.buffer, 3)),
-  decompress: async buffer => Buffer.from(zstd.decompress(buffer)),
+  compress: async encoder => zstdCompressSync(encoder.buffer),
+  decompress: async buffer => zstdDecompressSync(buffer),
 })
 
 const PER_CODEC = 200
@@ -204,7 +204,6 @@ async function remove() {
 }
 
 async function main() {
-  await zstd.init()
   await admin.connect()
   await create()
   await consume(await produce())
