@@ -6,7 +6,7 @@
 # BUILDER  what the binary is made with. A context that holds a file `seawall-prebuilt` needs no toolchain: the file is
 #          taken as it is (deploy/docker/build-local.sh does that where no registry can be reached).
 ARG BASE=debian:bookworm-slim
-ARG BUILDER=rust:1.95-bookworm
+ARG BUILDER=rust:1.100-bookworm
 
 FROM ${BUILDER} AS build
 # So that what this stage leaves behind can be found and removed.

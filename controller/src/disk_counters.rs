@@ -33,12 +33,12 @@ pub struct DiskCounters {
 }
 
 fn encode(counters: &Counters) -> Vec<u8> {
-    postcard::to_stdvec(counters).expect("plain numbers always serialise")
+    postcard::to_vec(counters).expect("plain numbers always serialise")
 }
 
 fn read(file: &StateFile) -> Result<Counters, String> {
     let Some(bytes) = file.load().map_err(|error| error.to_string())? else { return Ok(Counters::new()) };
-    postcard::from_bytes(&bytes).map_err(|error| error.to_string())
+    postcard::from_bytes(&bytes).map_err(|error| format!("it does not decode: {error:?}"))
 }
 
 /// A broker sends an empty report until it has been able to count its set-aside records, and no report if it has none.

@@ -71,7 +71,7 @@ pub(crate) fn write_first_voters(
     raft: &Path,
     voters: &[VoterSpec],
 ) -> Result<(), LogError> {
-    let bytes = postcard::to_stdvec(voters).expect("voters hold only types that postcard can write");
+    let bytes = postcard::to_vec(voters).expect("voters hold only types that postcard can write");
     StateFile::new(Arc::clone(storage), raft.join(BOOTSTRAP)).store(&bytes)
 }
 
@@ -80,5 +80,5 @@ pub fn read_first_voters(storage: &Arc<dyn Storage>, raft: &Path) -> Result<Vec<
     let file = StateFile::new(Arc::clone(storage), raft.join(BOOTSTRAP));
     let Some(bytes) = file.load()? else { return Ok(Vec::new()) };
     let voters = postcard::from_bytes(&bytes);
-    Ok(voters.map_err(|e| Damage::new(file.path(), 0, format!("the first voter set does not decode: {e}")))?)
+    Ok(voters.map_err(|e| Damage::new(file.path(), 0, format!("the first voter set does not decode: {e:?}")))?)
 }

@@ -8,7 +8,7 @@ x-node: &node
     dockerfile: deploy/Dockerfile
     args:
       BASE: ${BASE:-debian:bookworm-slim}
-      BUILDER: ${BUILDER:-rust:1.95-bookworm}
+      BUILDER: ${BUILDER:-rust:1.100-bookworm}
   # Not "unless-stopped": that would start a broker again which `seawall broker shutdown` has stopped.
   restart: on-failure
   # Longer than a broker takes to move its leaderships.

@@ -110,7 +110,7 @@ fn append_events(log: &mut Log, events: impl IntoIterator<Item = RegistryEvent>)
     for chunk in events.chunks(REGISTRY_BATCH_EVENTS) {
         let mut builder = BatchBuilder::new(Compression::None);
         for event in chunk {
-            let bytes = postcard::to_stdvec(event).expect("plain events always serialise");
+            let bytes = postcard::to_vec(event).expect("plain events always serialise");
             builder.push(0, None, Some(&bytes), &[]).map_err(LogError::Batch)?;
         }
         let mut bytes = builder.build().map_err(LogError::Batch)?;
@@ -235,7 +235,7 @@ fn replay(log: &Log) -> Result<BTreeMap<PartitionKey, Entry>, LogError> {
             for stored in records {
                 let stored = stored.map_err(undecodable)?;
                 let event = postcard::from_bytes(stored.record.value.as_deref().unwrap_or_default());
-                match event.map_err(|e| damaged(format!("event {} does not decode: {e}", stored.offset)))? {
+                match event.map_err(|e| damaged(format!("event {} does not decode: {e:?}", stored.offset)))? {
                     RegistryEvent::Begin => {}
                     RegistryEvent::Partition(key, event) => fold(&mut entries, key, event),
                 }
@@ -289,8 +289,8 @@ mod tests {
         let (mut log, _) = Log::open(storage.clone(), &log_dir(dir, 0), config()).expect("just made");
         let mut builder = BatchBuilder::new(Compression::None);
         let key = PartitionKey { topic: uuid::Uuid::from_u128(7), partition: 0 };
-        let event = postcard::to_stdvec(&RegistryEvent::Partition(key, Event::DirCreated))
-            .expect("plain events always serialise");
+        let event =
+            postcard::to_vec(&RegistryEvent::Partition(key, Event::DirCreated)).expect("plain events always serialise");
         builder.push(0, None, Some(&event), &[]).expect("a small record");
         let mut batch = builder.build().expect("a small batch");
         // The header's last offset is one beyond that of its only record; then the checksum, as a writer would have

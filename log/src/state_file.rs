@@ -103,12 +103,12 @@ impl StateFile {
 
     pub(crate) fn decode<T: DeserializeOwned>(&self, record: &[u8]) -> Result<T, LogError> {
         let value = postcard::from_bytes(record);
-        value.map_err(|e| Damage::new(&self.path, 0, format!("record does not decode: {e}")).into())
+        value.map_err(|e| Damage::new(&self.path, 0, format!("record does not decode: {e:?}")).into())
     }
 
     /// As [`StateFile::store`], encoded.
     pub(crate) fn store_value(&self, value: &impl Serialize) -> Result<(), LogError> {
-        self.store(&postcard::to_stdvec(value).expect("plain records always serialise"))
+        self.store(&postcard::to_vec(value).expect("plain records always serialise"))
     }
 
     /// Replaces the record, durably. After `DiskFull` the old record is still there. After any other error the caller

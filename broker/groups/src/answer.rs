@@ -157,7 +157,7 @@ pub(crate) fn answer(group: &mut Group, step: &mut Step<'_>, id: RequestId, clie
         }
         Request::DeleteOffsets(request) => {
             let exists = found.is_some();
-            Response::DeleteOffsets(offsets::delete(Some(group).filter(|_| exists), step, request))
+            Response::DeleteOffsets(offsets::delete(exists.then_some(group), step, request))
         }
         Request::ConsumerHeartbeat(request) => {
             Response::ConsumerHeartbeat(consumer_heartbeat(group, step, client, request))

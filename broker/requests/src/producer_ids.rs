@@ -36,7 +36,7 @@ impl ProducerIds {
             let text = "this broker is not registered yet: ask again or ask another";
             return Err(ApiError::new(ErrorCode::LeaderNotAvailable, text));
         };
-        let counted = self.given.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |given| given.checked_add(count));
+        let counted = self.given.try_update(Ordering::Relaxed, Ordering::Relaxed, |given| given.checked_add(count));
         let first =
             cluster.first_producer_id(epoch).zip(counted.ok()).map(|(first, counted)| first + i64::from(counted));
         let ids = first.map(|first| first..first + i64::from(count));

@@ -389,7 +389,7 @@ fn a_log_that_is_opened_again_for_lack_of_descriptors_is_judged_by_what_the_firs
         node.disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
             // It is read once the log is recovered.
             let is_producer_snapshot = call.op == Op::Open && call.path.ends_with("note");
-            let hit = is_producer_snapshot && left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+            let hit = is_producer_snapshot && left.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
             hit.then(|| Fault::Fail(std::io::Error::from_raw_os_error(24)))
         })));
         assert_eq!(node.proves(true), !has_long_tail);
@@ -404,8 +404,7 @@ fn one_failed_read_does_not_give_a_log_up() {
     let left = AtomicU32::new(1);
     node.disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
         let segment = call.path.starts_with(&dir) && call.path.extension().is_some_and(|e| e == "log");
-        let hit =
-            call.op == Op::Read && segment && left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+        let hit = call.op == Op::Read && segment && left.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
         hit.then(|| Fault::Fail(std::io::Error::other("medium error")))
     })));
     let (data, recovered) = node.start();

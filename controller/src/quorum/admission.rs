@@ -13,7 +13,7 @@ use protocol::ids::BatchNo;
 use protocol::limits::BATCH_BYTES_MAX;
 use protocol::metadata::batch::{BatchDecodeError, MetadataBatch};
 use protocol::metadata::record::FactError;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A message that no controller would send.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -223,21 +223,19 @@ fn facts(batch: &BatchBytes) -> Admitted {
     }
 }
 
-/// Checks a membership: one or two sets of voters, none empty, and a node for each voter.
+/// Checks a membership: one or two sets of voters, none empty. One with a voter that has no node does not decode.
 fn members(field: &'static str, membership: &Membership<VoterId, VoterNode>) -> Admitted {
-    let configs: Vec<BTreeSet<VoterId>> = membership.get_joint_config().clone();
-    // openraft only checks each set of voters by itself, so it would accept a membership that has no set at all.
+    let configs = membership.get_joint_config();
     if !(1..=2).contains(&configs.len()) {
         return refuse(field, format!("{} sets of voters", configs.len()), "one set, or the old and the new");
     }
-    let nodes: BTreeMap<VoterId, VoterNode> = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
-    if nodes.keys().any(|voter| voter.id == 0) {
+    if configs.iter().any(BTreeSet::is_empty) {
+        return refuse(field, "an empty set of voters", "one voter or more in each set");
+    }
+    if membership.nodes().any(|(voter, _)| voter.id == 0) {
         return refuse(field, "a member with the id 0", "ids from 1 on");
     }
-    match Membership::new(configs, nodes) {
-        Ok(_) => Ok(()),
-        Err(error) => refuse(field, error, "voters, each with its node"),
-    }
+    Ok(())
 }
 
 #[cfg(test)]

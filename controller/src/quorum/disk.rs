@@ -141,7 +141,7 @@ impl Disk {
         let id = entry.log_id();
         let term = u32::try_from(id.leader_id.term)
             .map_err(|_| self.damaged("log", format!("term {} does not fit 32 bits", id.leader_id.term)))?;
-        let payload = postcard::to_stdvec(&entry.payload).expect("entries hold only types that postcard can write");
+        let payload = postcard::to_vec(&entry.payload).expect("entries hold only types that postcard can write");
         let mut builder = BatchBuilder::with_limits(Compression::None, frame_limits());
         let malformed = |e: protocol::batch::BatchError| self.damaged("log", format!("entry {}: {e}", id.index));
         builder.push(0, Some(&term.to_be_bytes()), Some(&payload), &[]).map_err(malformed)?;

@@ -158,6 +158,8 @@ impl Quorum {
     /// Hands leadership over if this node leads, then stops Raft and closes the log cleanly.
     pub async fn stop(&self) {
         self.stopping.cancel();
+        // Otherwise Raft would stand for election again if the successor does not take over in time.
+        self.raft.runtime_config().elect(false);
         self.hand_over().await;
         self.end().await;
     }

@@ -1,8 +1,8 @@
-//! Changes the set of voters. New voters first join as learners and catch up. Then a joint consensus change replaces
-//! the old set: it takes two entries, and between them both sets vote. A change that stops after the first entry is
-//! completed right after the failure, before the next change, or by the next leader. A change runs as its own task, so
-//! it continues if its caller goes away. Each step is refused if the membership or the term has changed since the
-//! previous step.
+//! Changes the set of voters. New voters first join as learners and catch up. Then the new set replaces the old one:
+//! in one entry if every majority of one overlaps every majority of the other, and otherwise by joint consensus, which
+//! takes two entries between which both sets vote. A change that stops after the first entry is completed right after
+//! the failure, before the next change, or by the next leader. A change runs as its own task, so it continues if its
+//! caller goes away. Each step is refused if the membership or the term has changed since the previous step.
 
 use super::guard::{DcVerdict, LayoutRefused, ToleranceLost, check_change, check_layout, verdicts};
 use super::member::Quorum;
@@ -188,7 +188,7 @@ impl Quorum {
         }
     }
 
-    /// Replaces the voters in one joint change. The change takes two entries, and once the first is written, any leader
+    /// Replaces the voters in one change. The change may take two entries, and once the first is written, any leader
     /// can complete it. So an error does not mean that the change failed: it has succeeded if the target membership is
     /// committed, and has certainly failed only if the membership is still the original one.
     pub(super) async fn switch(
@@ -237,12 +237,24 @@ impl Quorum {
         basis: &mut ExpectedMembership,
         deadline: Instant,
     ) -> Result<(), ChangeError> {
-        let on = [
-            Precondition::CommittedLeaderId { committed_leader_id: CommittedLeaderId::new(basis.term) },
-            Precondition::LastMembershipLogId { last_membership_log_id: basis.membership },
-        ];
-        let changing = self.raft.change_membership_if(members, retain, on);
-        match tokio::time::timeout_at(deadline, changing).await {
+        let changing = async {
+            loop {
+                let on = [
+                    Precondition::CommittedLeaderId { committed_leader_id: CommittedLeaderId::new(basis.term) },
+                    Precondition::LastMembershipLogId { last_membership_log_id: basis.membership },
+                ];
+                match self.raft.change_membership_if(members.clone(), retain, on).await {
+                    // A new leader writes no membership until an entry of its own term is committed.
+                    Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                        ChangeMembershipError::UncommittedLeaderLog(_),
+                    ))) => {}
+                    outcome => return outcome,
+                }
+                tokio::time::sleep(CATCH_UP_CHECK).await;
+            }
+        };
+        let outcome = tokio::time::timeout_at(deadline, changing).await;
+        match outcome {
             Ok(Ok(written)) => {
                 basis.membership = Some(written.log_id);
                 Ok(())

@@ -35,6 +35,7 @@ mod stored;
 pub(crate) mod transport;
 mod types;
 mod voter_state;
+mod wire;
 mod write;
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::snapshot::{ImageBytes, Snapshot};
 use super::transport::{Call, ConnectionError, Lane, Peer, Replies, Transport};
 use super::types::alias::{RPCError, Vote};
 use super::types::{SnapshotHead, TypeConfig, VoterId, VoterNode, VoterSpec, encode};
+use super::wire::SentVoteRequest;
 use crate::limits::{
     APPEND_DEADLINE_BASE, APPENDS_IN_FLIGHT, COMMIT_NOTICE_DELAY, HEARTBEATS_UNANSWERED_MAX, SNAPSHOT_DEADLINE_BASE,
     deadline_for,
@@ -18,7 +19,7 @@ use openraft::OptionalSend;
 use openraft::errors::{NetworkError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
@@ -144,7 +145,7 @@ fn ended() -> ConnectionError {
 }
 
 impl Client {
-    /// Sends a heartbeat and waits for its answer; openraft sets the deadline. `setup` limits the opening of a stream.
+    /// Sends a heartbeat and waits for its answer; the caller sets the deadline. `setup` limits the opening of a stream.
     async fn heartbeat(&mut self, request: Bytes, setup: Duration) -> Result<Bytes, ConnectionError> {
         let (transport, peer, kept) = (&*self.transport, &self.peer, self.heartbeats.get_mut());
         // The stream may have ended, for example because its peer has restarted.
@@ -184,7 +185,7 @@ impl Client {
         request: &VoteRequest<TypeConfig>,
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError> {
-        let bytes = self.control(call, RPCTypes::Vote, request, option).await?;
+        let bytes = self.control(call, RPCTypes::Vote, &SentVoteRequest::of(request), option).await?;
         admitted(&bytes, |answer| admission::voted(answer, self.me, request.vote.leader_id.term))
     }
 }
@@ -216,22 +217,24 @@ fn admitted<A: DeserializeOwned>(
     }
 }
 
-type Answer = Result<StreamAppendResult<TypeConfig>, RPCError>;
+type Answer = Result<AppendResult<TypeConfig>, RPCError>;
+
+/// Decodes and checks an answer on a stream of appends.
+fn append_answer(bytes: &[u8], asked: Option<&SentAppend>) -> Answer {
+    let answer: StreamAppendResult<TypeConfig> = admitted(bytes, |answer| admission::streamed(answer, asked))?;
+    Ok(answer.map_err(Into::into))
+}
 
 impl RaftNetworkV2<TypeConfig> for Client {
     type SnapshotData = ImageBytes;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError> {
-        let answer = self.heartbeat(encode(&request), option.soft_ttl().max(APPEND_DEADLINE_BASE)).await;
+    async fn append_entries(&mut self, request: AppendEntriesRequest<TypeConfig>, option: RPCOption) -> Answer {
+        // openraft waits for an answer without limit, and sends this member no other heartbeat meanwhile.
+        let patience = option.hard_ttl();
+        let sending = self.heartbeat(encode(&request), option.soft_ttl().max(APPEND_DEADLINE_BASE));
+        let answer = tokio::time::timeout(patience, sending).await.unwrap_or(Err(ConnectionError::Timeout(patience)));
         let bytes = answer.map_err(|e| self.rpc_error(RPCTypes::AppendEntries, e))?;
-        let asked = SentAppend::of(self.me, &request);
-        let answer: StreamAppendResult<TypeConfig> =
-            admitted(&bytes, |answer| admission::streamed(answer, Some(&asked)))?;
-        Ok(answer.into())
+        append_answer(&bytes, Some(&SentAppend::of(self.me, &request)))
     }
 
     fn stream_append<'s, S>(
@@ -301,8 +304,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
 }
 
 /// The stream of entries to one follower. Answers arrive in order. The input is polled only by the stream of answers,
-/// so dropping that stream also drops the input. This matters because openraft holds a lock while the input waits for
-/// the next request.
+/// so dropping that stream also drops the input. When replication stops, openraft ends the input and reads the answers
+/// to their end, so each request needs its deadline.
 struct Pipeline<S> {
     me: VoterId,
     target: VoterId,
@@ -448,7 +451,7 @@ where
         let asked = self.deadlines.pop_front().map(|(_, _, asked)| asked);
         let answer = answer.unwrap_or_else(|| Err(ended()));
         let bytes = answer.map_err(|error| rpc_error(self.me, self.target, RPCTypes::AppendEntries, error))?;
-        admitted(&bytes, |answer| admission::streamed(answer, asked.as_ref()))
+        append_answer(&bytes, asked.as_ref())
     }
 }
 
@@ -629,7 +632,7 @@ mod tests {
         for index in 1..=7 {
             let option = RPCOption::new(Duration::from_millis(100));
             let answer = client.append_entries(append(index, false), option).await;
-            assert!(matches!(answer, Ok(AppendEntriesResponse::Success)), "heartbeat {index}: {answer:?}");
+            assert!(matches!(answer, Ok(Ok(_))), "heartbeat {index}: {answer:?}");
         }
         assert_eq!(*streams.lock(), 3, "one for each three heartbeats");
     }
@@ -641,16 +644,16 @@ mod tests {
         let mut client = client(Lane::Control, scripted(asked, answers));
         let patience = Duration::from_millis(100);
         let option = || RPCOption::new(patience);
-        assert!(tokio::time::timeout(patience, client.append_entries(append(5, false), option())).await.is_err());
+        let unanswered = client.append_entries(append(5, false), option()).await;
+        assert!(matches!(unanswered, Err(RPCError::Timeout(_))), "{unanswered:?}");
         assert_eq!(arrived.recv().await, Some((5, 0)), "the follower has heard it");
         answer.send(acknowledge(5)).await.expect("it listens");
-        let next = client.append_entries(append(6, false), option());
-        let early = tokio::time::timeout(patience, next).await;
-        assert!(early.is_err(), "the answer to the heartbeat before does not count");
+        let early = client.append_entries(append(6, false), option()).await;
+        assert!(matches!(early, Err(RPCError::Timeout(_))), "the answer to the heartbeat before does not count");
         assert_eq!(arrived.recv().await, Some((6, 0)));
         answer.send(acknowledge(6)).await.expect("it listens");
         answer.send(acknowledge(7)).await.expect("it listens");
         let answered = client.append_entries(append(7, false), option()).await;
-        assert!(matches!(answered, Ok(AppendEntriesResponse::Success)), "{answered:?}");
+        assert!(matches!(answered, Ok(Ok(_))), "{answered:?}");
     }
 }

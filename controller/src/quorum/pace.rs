@@ -1,7 +1,7 @@
-//! Controls when Raft checks its timers. By default openraft checks them five times per heartbeat interval, which
-//! accounts for most of the CPU time of an idle quorum. Here, a leader is told when to send heartbeats, and a follower
-//! checks its election timer only after three heartbeat intervals without a message from its leader. The election
-//! timeout is at least four intervals, so this does not delay elections.
+//! Times a leader's heartbeats and a follower's early election. openraft's heartbeat timer is off: a leader is told when
+//! to send heartbeats, so that they follow the member with the shortest timers, and share a wake-up with its other
+//! periodic work. A follower looks for its leader only after three heartbeat intervals without a message from it. The
+//! lease lasts at least four intervals, so this does not delay elections.
 //!
 //! Raft waits out the leader's lease, and then an election timeout in case the leader is only slow. A follower skips
 //! the second wait if connections to the leader fail outright. That is safe whatever the cause: it begins with a
@@ -14,15 +14,15 @@ use std::sync::Weak;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Missing heartbeats after which a follower checks its election timer again.
+/// Missing heartbeats after which a follower considers standing early.
 const SILENT_HEARTBEATS: u32 = 3;
 
 /// What the pacing task should do now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Pace {
     heartbeat: bool,
-    /// Let Raft check its timers by itself.
-    tick: bool,
+    /// The leader is silent, or none was heard yet.
+    silent: bool,
     /// Decide again after this time, or when the leader changes.
     again: Duration,
 }
@@ -30,9 +30,9 @@ struct Pace {
 fn pace(leads: bool, silence: Option<Duration>, heartbeat: Duration) -> Pace {
     let patience = heartbeat * SILENT_HEARTBEATS;
     match silence.and_then(|silence| patience.checked_sub(silence)) {
-        _ if leads => Pace { heartbeat: true, tick: false, again: heartbeat },
-        Some(left) if !left.is_zero() => Pace { heartbeat: false, tick: false, again: left },
-        _ => Pace { heartbeat: false, tick: true, again: heartbeat },
+        _ if leads => Pace { heartbeat: true, silent: false, again: heartbeat },
+        Some(left) if !left.is_zero() => Pace { heartbeat: false, silent: false, again: left },
+        _ => Pace { heartbeat: false, silent: true, again: heartbeat },
     }
 }
 
@@ -87,11 +87,10 @@ pub(super) async fn keep(quorum: Weak<Quorum>) {
             let heartbeat = Duration::from_millis(quorum.timers_to_lead().raft_heartbeat_ms);
             let heard = *quorum.heard_leader.lock();
             let mut pace = pace(leads, heard.map(|heard| heard.elapsed()), heartbeat);
-            quorum.raft.runtime_config().tick(pace.tick);
             if pace.heartbeat && quorum.raft.trigger().heartbeat().await.is_err() {
                 return;
             }
-            if let Some(heard) = heard.filter(|_| pace.tick && heard != dealt_with) {
+            if let Some(heard) = heard.filter(|_| pace.silent && heard != dealt_with) {
                 match quorum.stand_early(heard).await {
                     Some(left) => pace.again = pace.again.min(left),
                     None => dealt_with = Some(heard),
@@ -117,19 +116,19 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_checks_its_election_timer_only_after_silence() {
-        assert_eq!(after(0), Pace { heartbeat: false, tick: false, again: Duration::from_millis(300) });
-        assert_eq!(after(299), Pace { heartbeat: false, tick: false, again: Duration::from_millis(1) });
+    fn a_follower_looks_for_its_leader_only_after_silence() {
+        assert_eq!(after(0), Pace { heartbeat: false, silent: false, again: Duration::from_millis(300) });
+        assert_eq!(after(299), Pace { heartbeat: false, silent: false, again: Duration::from_millis(1) });
         for silent in [300, 301, 60_000] {
-            assert_eq!(after(silent), Pace { heartbeat: false, tick: true, again: HEARTBEAT });
+            assert_eq!(after(silent), Pace { heartbeat: false, silent: true, again: HEARTBEAT });
         }
-        assert!(pace(false, None, HEARTBEAT).tick, "no leader was heard since the start");
+        assert!(pace(false, None, HEARTBEAT).silent, "no leader was heard since the start");
     }
 
     #[test]
     fn a_leader_sends_heartbeats_whatever_it_heard_before() {
         for silence in [None, Some(Duration::ZERO), Some(Duration::from_secs(9))] {
-            assert_eq!(pace(true, silence, HEARTBEAT), Pace { heartbeat: true, tick: false, again: HEARTBEAT });
+            assert_eq!(pace(true, silence, HEARTBEAT), Pace { heartbeat: true, silent: false, again: HEARTBEAT });
         }
     }
 
@@ -143,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn timers_are_checked_before_the_shortest_election_timeout() {
+    fn silence_is_noticed_before_the_shortest_election_timeout() {
         for rtt in [1, 20, 400] {
             let timers = Timers::from_rtt(rtt);
             assert!(timers.raft_heartbeat_ms * u64::from(SILENT_HEARTBEATS) < timers.election_min_ms);

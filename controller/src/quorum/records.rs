@@ -115,7 +115,7 @@ fn damaged(file: &StateFile, what: impl Into<String>) -> LogError {
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("vote and marker hold only types that postcard can write")
+    postcard::to_vec(value).expect("vote and marker hold only types that postcard can write")
 }
 
 fn load<T: for<'a> Deserialize<'a>>(file: &StateFile) -> Result<Option<T>, LogError> {
@@ -123,6 +123,6 @@ fn load<T: for<'a> Deserialize<'a>>(file: &StateFile) -> Result<Option<T>, LogEr
     match postcard::take_from_bytes(&bytes) {
         Ok((value, [])) => Ok(Some(value)),
         Ok((_, rest)) => Err(damaged(file, format!("{} bytes left over", rest.len()))),
-        Err(error) => Err(damaged(file, error.to_string())),
+        Err(error) => Err(damaged(file, format!("it does not decode: {error:?}"))),
     }
 }

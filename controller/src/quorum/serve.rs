@@ -7,11 +7,12 @@ use super::member::Quorum;
 use super::snapshot::{ImageBytes, Snapshot};
 use super::transport::Call;
 use super::types::{SnapshotHead, TypeConfig, VoterId, encode};
+use super::wire::{self, AppendOnceAnswer, SentVoteRequest};
 use crate::limits::DISK_FLOOR_BYTES;
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use parking_lot::Mutex;
 use prost::Message;
 use serde::de::DeserializeOwned;
@@ -106,14 +107,15 @@ impl Quorum {
                 let request: AppendEntriesRequest<TypeConfig> = decode(&payload)?;
                 admission::append(&request, &self.local())?;
                 let arrived = Instant::now();
-                let answer = self.raft.append_entries(request).await.map_err(stopped)?;
-                if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+                let answer = AppendOnceAnswer::of(&self.raft.append_entries(request).await.map_err(stopped)?);
+                if !matches!(answer, AppendOnceAnswer::HigherVote(_)) {
                     self.hear_leader(arrived);
                 }
                 Ok(encode(&answer))
             }
             Call::Vote | Call::PreVote => {
-                let request: VoteRequest<TypeConfig> = decode(&payload)?;
+                let own = self.raft.metrics().borrow_watched().vote;
+                let request = decode::<SentVoteRequest>(&payload)?.received(own);
                 admission::vote(&request, &self.local())?;
                 let answer = match call {
                     Call::Vote => self.raft.vote(request).await,
@@ -133,7 +135,7 @@ impl Quorum {
     }
 
     /// Answers a stream of appends, in order. The first message that is refused ends the stream, with the refusal as the last answer.
-    /// After a conflict or a higher vote Raft answers no more, and the stream ends when the peer closes it.
+    /// The stream also ends after the answer that reports a conflict or a higher vote.
     pub fn serve_appends(
         self: &Arc<Self>,
         requests: BoxStream<'static, Bytes>,
@@ -168,7 +170,7 @@ impl Quorum {
             if let (Ok(_), Some(quorum)) = (&answer, quorum.upgrade()) {
                 quorum.hear_leader(*arrived.lock());
             }
-            Ok(encode(&answer))
+            Ok(encode(&wire::streamed(answer)))
         });
         let last = futures_util::stream::once(refusal).filter_map(|refused| std::future::ready(refused.ok().map(Err)));
         answers.chain(last).boxed()

@@ -15,7 +15,7 @@ pub(super) fn raft_config(timers: &Timers, snapshot_every: u64) -> Config {
         enable_pre_vote: Some(true),
         // A leader that can send but not receive stops being writable (openraft issue 2080).
         quorum_loss_probe_interval: Some(timers.quorum_probe_ms),
-        // A leader that restarts must win a new election instead of resuming its old term.
+        // A leader that restarts must not stand at once: no voter does so right after its start.
         enable_leader_restore: Some(false),
         // A voter whose log has become shorter has lost acknowledged entries, which must not be accepted silently.
         allow_log_reversion: Some(false),
@@ -24,9 +24,14 @@ pub(super) fn raft_config(timers: &Timers, snapshot_every: u64) -> Config {
         max_in_snapshot_log_to_keep: LOG_KEEP_BELOW_SNAPSHOT.min(snapshot_every),
         purge_batch_size: PURGE_BATCH.min(snapshot_every),
         install_snapshot_timeout: u64::try_from(SNAPSHOT_DEADLINE_BASE.as_millis()).unwrap_or(u64::MAX),
-        // Must exceed the snapshot interval, or followers would be sent a snapshot while they could still catch up from
-        // the log.
-        replication_lag_threshold: snapshot_every.saturating_mul(2),
+        // `pace` sends the heartbeats. Elections have a timer of their own.
+        enable_tick: false,
+        // The read barrier has to ask a majority, and to wait for everything that is committed.
+        enable_local_lease_read: Some(false),
+        enable_relaxed_read: Some(false),
+        // A slow state machine slows Raft down instead of filling the memory.
+        enable_unbounded_state_machine_buffer: Some(false),
+        api_batch_linger_ms: Some(0),
         ..Config::default()
     }
 }
@@ -48,11 +53,12 @@ mod tests {
         assert_eq!(config.snapshot_policy, SnapshotPolicy::LogsSinceLast(5000));
         assert_eq!((config.max_in_snapshot_log_to_keep, config.purge_batch_size), (1000, 1000));
         assert!(config.install_snapshot_timeout >= 10_000);
-        assert!(config.replication_lag_threshold > 5000);
+        assert_eq!((config.enable_local_lease_read, config.enable_relaxed_read), (Some(false), Some(false)));
+        assert_eq!(config.enable_unbounded_state_machine_buffer, Some(false));
         assert_eq!(format!("{:?}", config.removed_leader_step_down), "After(150)");
-        assert!(config.enable_tick && config.enable_heartbeat && config.enable_elect);
-        assert_eq!(config.backoff, "200ms");
-        assert_eq!(config.api_batch_linger_ms, 0);
+        assert!(!config.enable_tick && config.enable_heartbeat && config.enable_elect);
+        assert_eq!(config.backoff.as_deref(), Some("200ms"));
+        assert_eq!(config.api_batch_linger_ms, Some(0));
     }
 
     #[test]

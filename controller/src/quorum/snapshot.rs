@@ -171,7 +171,7 @@ impl SnapshotStore {
 
 /// The body of a file: length of the metadata, the metadata, the image.
 pub(super) fn body_of(snapshot: &Snapshot) -> Bytes {
-    let meta = postcard::to_stdvec(&snapshot.meta).expect("snapshot meta holds only types that postcard can write");
+    let meta = postcard::to_vec(&snapshot.meta).expect("snapshot meta holds only types that postcard can write");
     let mut body = BytesMut::with_capacity(4 + meta.len() + snapshot.snapshot.0.len());
     body.put_u32_le(u32::try_from(meta.len()).expect("a membership of a few voters is small"));
     body.extend_from_slice(&meta);

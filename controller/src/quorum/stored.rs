@@ -72,9 +72,9 @@ mod tests {
         let voter = VoterId { id: 3, directory: Uuid::from_bytes([7; 16]) };
         let node = VoterNode { host: "c3".to_owned(), port: 300, locality: "a/b/c".to_owned() };
         let bytes = [&[3, 16][..], &[7; 16], b"\x02c3", &[0xac, 2], b"\x05a/b/c"].concat();
-        assert_eq!(postcard::to_stdvec(&(voter, &node)).as_ref(), Ok(&bytes));
+        assert_eq!(postcard::to_vec(&(voter, &node)).as_ref(), Ok(&bytes));
         let spec = VoterSpec { voter, node };
-        assert_eq!(postcard::to_stdvec(&spec).as_ref(), Ok(&bytes));
+        assert_eq!(postcard::to_vec(&spec).as_ref(), Ok(&bytes));
         assert_eq!(postcard::from_bytes(&bytes), Ok(spec));
     }
 }

@@ -135,17 +135,17 @@ pub(super) struct SnapshotHead {
 
 /// A message between controllers as bytes.
 pub(super) fn encode<T: Serialize>(message: &T) -> Bytes {
-    Bytes::from(postcard::to_stdvec(message).expect("Raft messages hold only types that postcard can always write"))
+    Bytes::from(postcard::to_vec(message).expect("Raft messages hold only types that postcard can always write"))
 }
 
 /// openraft's types with our parameters.
 pub(crate) mod alias {
-    use super::{BatchBytes, TypeConfig, VoterId, VoterNode};
+    use super::TypeConfig;
 
     pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
     pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
     pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
-    pub(crate) type Payload = openraft::EntryPayload<BatchBytes, VoterId, VoterNode>;
+    pub(crate) type Payload = openraft::type_config::alias::EntryPayloadOf<TypeConfig>;
     pub(crate) type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;
     pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
     pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn batch_bytes_survive_postcard() {
         let bytes = BatchBytes(Bytes::from_static(b"facts"));
-        let stored = postcard::to_stdvec(&bytes).expect("bytes can be written");
+        let stored = postcard::to_vec(&bytes).expect("bytes can be written");
         let back: BatchBytes = postcard::from_bytes(&stored).expect("bytes can be read");
         assert_eq!(back, bytes);
     }

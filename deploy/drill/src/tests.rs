@@ -142,6 +142,7 @@ fn a_loss_that_the_cluster_has_warned_of_still_fails_whatever_the_limits() {
 }
 
 #[test]
+#[expect(clippy::single_range_in_vec_init, reason = "these are lists of ranges")]
 fn an_asynchronous_copy_may_lose_exactly_what_its_plan_gives_up() {
     for kept in [ends(), Kept::Records(390)] {
         let verdict = |lost: &[std::ops::RangeInclusive<u64>]| {

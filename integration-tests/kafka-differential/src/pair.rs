@@ -113,7 +113,7 @@ pub(crate) fn versions(ports: [u16; 2]) -> Result<BTreeMap<i16, (i16, i16)>, Str
     let common = |ours: &ApiVersion| {
         let theirs = seawall.api_keys.iter().find(|theirs| theirs.api_key == ours.api_key)?;
         let both = (ours.min_version.max(theirs.min_version), ours.max_version.min(theirs.max_version));
-        Some((ours.api_key, both)).filter(|_| both.0 <= both.1)
+        (both.0 <= both.1).then_some((ours.api_key, both))
     };
     Ok(kafka.api_keys.iter().filter_map(common).collect())
 }

@@ -134,7 +134,6 @@ fn range(text: &str) -> Result<Range<u64>, String> {
 }
 
 /// The program.
-#[must_use]
 pub fn main(words: &[String]) -> ExitCode {
     match parse(words.iter().cloned()).and_then(|(verb, options)| go(&verb, &options)) {
         Ok(true) => ExitCode::SUCCESS,

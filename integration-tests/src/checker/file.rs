@@ -51,7 +51,7 @@ pub fn append(sink: &mut impl Write, event: &Event) -> io::Result<()> {
 }
 
 fn record(sink: &mut impl Write, item: &impl Serialize) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(item).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(item).map_err(io::Error::other)?;
     let len = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     sink.write_all(&len.to_le_bytes())?;
     sink.write_all(&crc32c::crc32c(&bytes).to_le_bytes())?;

@@ -32,7 +32,6 @@ struct Options {
 }
 
 /// Runs the command.
-#[must_use]
 pub fn main(words: &[String]) -> ExitCode {
     let options = match read(words) {
         Ok(options) => options,

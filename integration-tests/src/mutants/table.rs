@@ -67,7 +67,6 @@ fn rotation(commit: &str, count: usize) -> Vec<Bug> {
 }
 
 /// Runs the command. Exit codes: 0 every bug was noticed, 1 one was not, 2 a wrong option or a build without planted bugs.
-#[must_use]
 pub fn main(args: &[String]) -> ExitCode {
     let outcome = planted::compiled_in().and_then(|()| parse(args)).map(|options| command(&options));
     let (text, code) = match outcome {

@@ -62,7 +62,6 @@ fn once(seed: u64, bug: Option<Bug>, verbose: bool) -> Report {
 }
 
 /// Runs the command.
-#[must_use]
 pub fn main(words: &[String]) -> ExitCode {
     match parse(words).and_then(|options| go(&options)) {
         Ok(true) => ExitCode::SUCCESS,

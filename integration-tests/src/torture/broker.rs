@@ -209,7 +209,7 @@ impl Node<'_> {
         let log = self.logs.get_mut(&partition).expect("the script opened it");
         let Some(job) = log.flush_job() else { return Ok(()) };
         // Partition 1 bypasses the flush journal, so that syncs of a log's own files are tested too.
-        let journal = Some(self.data.journal()).filter(|_| partition != 1);
+        let journal = (partition != 1).then_some(self.data.journal());
         for done in make_durable(journal, vec![job]) {
             if let Some(upto) = log.flushed(done?)? {
                 self.promised

@@ -198,10 +198,7 @@ impl OneOf<LogState> {
                 whys.push("is called damaged or lost".to_owned());
                 continue;
             }
-            match state.mismatch(found, state.durable) {
-                None => return None,
-                Some(why) => whys.push(why),
-            }
+            whys.push(state.mismatch(found, state.durable)?);
         }
         Some(whys.join("; or "))
     }

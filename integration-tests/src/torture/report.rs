@@ -19,7 +19,6 @@ struct Options {
 }
 
 /// Runs the command.
-#[must_use]
 pub fn main(words: &[String]) -> ExitCode {
     let number = |name: &str, default: u64| {
         let at = words.iter().position(|w| w == name);

@@ -362,7 +362,7 @@ impl Compaction {
             output.take(header, batch, cleaner.filter_batch(header, batch)).map(|()| true)
         })?;
         let read = reader.position() - from;
-        group.reader = Some(reader).filter(|_| pause != Pause::End);
+        group.reader = (pause != Pause::End).then_some(reader);
         Ok((pause, read))
     }
 

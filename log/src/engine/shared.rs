@@ -4,11 +4,13 @@
 //! The lock is not held while records are synced, so appends and truncations do not wait for that. A job of an older
 //! generation writes no end marks.
 
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard};
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize};
 
 use super::truncate::remove_segment;
@@ -101,29 +103,29 @@ impl DirState {
             forgotten if self.later_horizons != LaterHorizons::default() => {
                 let later = (self.provenance, self.unfilled, self.basis, &self.past);
                 let last = (SNAPSHOT_FLAG_VERSION, self.had_snapshot, LATER_HORIZONS_VERSION, &self.later_horizons);
-                postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, later, last))
+                postcard::to_vec(&(self, forgotten, PROVENANCE_VERSION, later, last))
             }
             forgotten if self.had_snapshot => {
                 let later = (self.provenance, self.unfilled, self.basis, &self.past, SNAPSHOT_FLAG_VERSION, true);
-                postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, later))
+                postcard::to_vec(&(self, forgotten, PROVENANCE_VERSION, later))
             }
             forgotten if !self.past.is_empty() => {
                 let later = (self.provenance, self.unfilled, self.basis, &self.past);
-                postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, later))
+                postcard::to_vec(&(self, forgotten, PROVENANCE_VERSION, later))
             }
             forgotten if self.basis != Basis::default() => {
-                postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, self.provenance, self.unfilled, self.basis))
+                postcard::to_vec(&(self, forgotten, PROVENANCE_VERSION, self.provenance, self.unfilled, self.basis))
             }
             forgotten if self.provenance != Provenance::default() || self.unfilled.is_some() => {
-                postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, self.provenance, self.unfilled))
+                postcard::to_vec(&(self, forgotten, PROVENANCE_VERSION, self.provenance, self.unfilled))
             }
-            0 => postcard::to_stdvec(self),
-            forgotten => postcard::to_stdvec(&(self, forgotten)),
+            0 => postcard::to_vec(self),
+            forgotten => postcard::to_vec(&(self, forgotten)),
         };
         encoded.expect("plain records always serialise")
     }
 
-    fn decode(record: &[u8]) -> Result<DirState, postcard::Error> {
+    fn decode(record: &[u8]) -> Result<DirState, DeserializerError<UnexpectedEnd, Infallible>> {
         let (state, behind) = postcard::take_from_bytes::<DirState>(record)?;
         if behind.is_empty() {
             return Ok(state);
@@ -132,7 +134,7 @@ impl DirState {
         let ((provenance, unfilled), behind) = match behind.split_first() {
             None => ((Provenance::default(), None), behind),
             Some((&PROVENANCE_VERSION, rest)) => postcard::take_from_bytes(rest)?,
-            Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
+            Some(_) => return Err(serde::de::Error::custom("unknown version")),
         };
         let (basis, behind) =
             if behind.is_empty() { (Basis::default(), behind) } else { postcard::take_from_bytes(behind)? };
@@ -140,12 +142,12 @@ impl DirState {
         let (had_snapshot, behind) = match behind.split_first() {
             None => (false, behind),
             Some((&SNAPSHOT_FLAG_VERSION, rest)) => postcard::take_from_bytes::<bool>(rest)?,
-            Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
+            Some(_) => return Err(serde::de::Error::custom("unknown version")),
         };
         let later_horizons = match behind.split_first() {
             None => LaterHorizons::default(),
             Some((&LATER_HORIZONS_VERSION, rest)) => postcard::from_bytes(rest)?,
-            Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
+            Some(_) => return Err(serde::de::Error::custom("unknown version")),
         };
         Ok(DirState { forgotten, provenance, unfilled, basis, past, had_snapshot, later_horizons, ..state })
     }
@@ -158,7 +160,7 @@ pub(crate) fn state_path(dir: &Path) -> PathBuf {
 /// Reads the state, which may not be durable; `None` if none was stored.
 pub(crate) fn load_state(storage: &Arc<dyn Storage>, dir: &Path) -> Result<Option<DirState>, LogError> {
     let file = StateFile::new(storage.clone(), state_path(dir));
-    let damaged = |e| LogError::from(Damage::new(file.path(), 0, format!("record does not decode: {e}")));
+    let damaged = |e| LogError::from(Damage::new(file.path(), 0, format!("record does not decode: {e:?}")));
     file.read()?.map(|record| DirState::decode(&record).map_err(damaged)).transpose()
 }
 
@@ -371,7 +373,7 @@ mod tests {
         let new = DirState { forgotten: 300, ..old.clone() };
         assert_eq!(DirState::decode(&old.encode()), Ok(old.clone()));
         assert_eq!(DirState::decode(&new.encode()), Ok(new.clone()));
-        assert_eq!(old.encode(), postcard::to_stdvec(&old).expect("plain numbers"), "as it always was");
+        assert_eq!(old.encode(), postcard::to_vec(&old).expect("plain numbers"), "as it always was");
         assert_eq!(postcard::from_bytes::<DirState>(&new.encode()), Ok(old), "an older version reads what it knows");
     }
 

@@ -72,7 +72,7 @@ pub(super) struct ChainPosition {
 pub(super) struct Group(Vec<u8>);
 
 fn record(log: &str, content: Content) -> Vec<u8> {
-    postcard::to_stdvec(&Record { log, content }).expect("plain records always serialise")
+    postcard::to_vec(&Record { log, content }).expect("plain records always serialise")
 }
 
 impl Group {

@@ -168,8 +168,8 @@ pub(crate) fn decode<const N: usize>(bytes: &[u8]) -> Option<[u64; N]> {
         return None;
     }
     let mut out = [0; N];
-    for (word, chunk) in out.iter_mut().zip(words.chunks_exact(8)) {
-        *word = u64::from_le_bytes(chunk.try_into().ok()?);
+    for (word, chunk) in out.iter_mut().zip(words.as_chunks().0) {
+        *word = u64::from_le_bytes(*chunk);
     }
     Some(out)
 }

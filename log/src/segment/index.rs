@@ -282,7 +282,7 @@ impl SegmentIndex {
     fn encode(&self) -> Vec<u8> {
         // Older versions ignore any bytes after the index.
         let newest: Vec<i64> = self.entries.iter().map(|e| e.newest).collect();
-        with_prefix(&postcard::to_stdvec(&(self, newest)).expect("plain numbers always serialise"))
+        with_prefix(&postcard::to_vec(&(self, newest)).expect("plain numbers always serialise"))
     }
 
     /// `None` for a file that is incomplete, damaged or of another version.
@@ -411,7 +411,7 @@ mod tests {
             index.next_by_time(from, timestamp).map(|(entry, end)| (entry.offset, end.offset))
         };
         assert_eq!((index.newest_between(6, 8), next(&index, 6, 2)), (1, Some((8, 9))));
-        let body = postcard::to_stdvec(&index).expect("plain numbers");
+        let body = postcard::to_vec(&index).expect("plain numbers");
         let old = SegmentIndex::decode(&with_prefix(&body)).expect("it can be read");
         assert_eq!((old.newest_between(6, 8), next(&old, 6, 2)), (i64::MIN, Some((6, 8))), "it may be 3");
         for index in [index, old] {

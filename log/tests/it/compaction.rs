@@ -177,7 +177,7 @@ fn one_failed_read_does_not_end_a_compaction_but_two_do() {
         let left = std::sync::atomic::AtomicU32::new(times);
         disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
             use std::sync::atomic::Ordering::SeqCst;
-            let flips = call.op == Op::Read && left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+            let flips = call.op == Op::Read && left.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
             flips.then_some(Fault::Flip(900))
         })));
         let done = compact(&mut log, eager(0));

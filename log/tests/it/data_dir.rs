@@ -52,7 +52,7 @@ fn a_directory_of_another_format_is_refused() {
     let bytes = file.load().expect("reads").expect("it is formatted");
     assert_eq!(postcard::from_bytes(&bytes), Ok((3_u32, identity())), "the format of c2f7606");
     let store = |format: u32| {
-        file.store(&postcard::to_stdvec(&(format, identity())).expect("serialises")).expect("stored");
+        file.store(&postcard::to_vec(&(format, identity())).expect("serialises")).expect("stored");
         open(&disk).expect_err("another format")
     };
     for format in [1, 2] {

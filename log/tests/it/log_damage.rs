@@ -392,7 +392,7 @@ fn bad_reads(disk: &MemStorage, times: u32, flip: bool) {
     let left = AtomicU32::new(times);
     disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
         let segment = call.op == Op::Read && call.path.extension().is_some_and(|e| e == "log");
-        let hit = segment && left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+        let hit = segment && left.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
         hit.then(|| if flip { Fault::Flip(40 * 8) } else { Fault::Fail(std::io::Error::other("medium error")) })
     })));
 }

@@ -39,7 +39,7 @@ impl MetadataBatch {
     /// The bytes that Raft entries and the feed contain.
     pub fn encode(&self) -> Vec<u8> {
         let stored = Stored { base: self.base.0, facts: self.facts.iter().map(Fact::to_envelope).collect() };
-        postcard::to_stdvec(&stored).expect("envelopes hold only types that postcard can always write")
+        postcard::to_vec(&stored).expect("envelopes hold only types that postcard can always write")
     }
 
     /// The length of what [`Self::encode`] returns.
@@ -51,7 +51,7 @@ impl MetadataBatch {
     /// Reads bytes written by [`Self::encode`]. After an error the node must stop.
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchDecodeError> {
         let (stored, rest): (Stored, _) =
-            postcard::take_from_bytes(bytes).map_err(|e| BatchDecodeError::Malformed(e.to_string()))?;
+            postcard::take_from_bytes(bytes).map_err(|e| BatchDecodeError::Malformed(format!("{e:?}")))?;
         if !rest.is_empty() {
             return Err(BatchDecodeError::Malformed(format!("{} bytes left over", rest.len())));
         }

@@ -149,12 +149,11 @@ pub(super) fn no_version_holds(name: &str) -> ! {
 }
 
 pub(super) fn encode(stored: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(stored).expect("facts hold only types that postcard can always write")
+    postcard::to_vec(stored).expect("facts hold only types that postcard can always write")
 }
 
 pub(super) fn encoded_len(kind: u16, version: u16, stored: &impl Serialize) -> usize {
-    let bytes =
-        postcard::experimental::serialized_size(stored).expect("facts hold only types that postcard can always write");
+    let bytes = postcard::serialized_size(stored).expect("facts hold only types that postcard can always write");
     varint_len(u64::from(kind)) + varint_len(u64::from(version)) + varint_len(bytes as u64) + bytes
 }
 
@@ -163,7 +162,7 @@ pub(super) fn decode<T: DeserializeOwned>(name: &'static str, envelope: &Envelop
     match postcard::take_from_bytes(&envelope.bytes) {
         Ok((value, [])) => Ok(value),
         Ok((_, rest)) => Err(malformed(format!("{} bytes left over", rest.len()))),
-        Err(error) => Err(malformed(error.to_string())),
+        Err(error) => Err(malformed(format!("{error:?}"))),
     }
 }
 

@@ -150,7 +150,7 @@ impl Archive {
 
     /// The oldest cut in the range that can be read.
     pub(crate) async fn first_readable_cut(&self, numbers: RangeInclusive<u64>) -> Result<Option<StoredCut>> {
-        let mut next = Some(*numbers.start()).filter(|_| !numbers.is_empty());
+        let mut next = (!numbers.is_empty()).then_some(*numbers.start());
         while let Some(number) = next {
             if let Ok(stored) = tolerate(self.read_cut_or_spare(number).await)? {
                 return Ok(Some(stored));

@@ -23,7 +23,7 @@ pub(crate) fn root(xml: &str) -> Option<String> {
         match reader.read_event().ok()? {
             Event::Start(tag) => {
                 reader.read_to_end(tag.name()).ok()?;
-                return String::from_utf8(tag.local_name().as_ref().to_vec()).ok();
+                return Some(tag.local_name().as_ref().to_owned());
             }
             Event::Eof => return None,
             _ => {}
@@ -38,7 +38,7 @@ pub(crate) fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a
     std::iter::from_fn(move || {
         loop {
             match reader.read_event().ok()? {
-                Event::Start(tag) if tag.local_name().as_ref() == name.as_bytes() => {
+                Event::Start(tag) if tag.local_name().as_ref() == name => {
                     let inside = reader.read_to_end(tag.name()).ok()?;
                     return xml.get(usize::try_from(inside.start).ok()?..usize::try_from(inside.end).ok()?);
                 }
@@ -54,10 +54,10 @@ pub(crate) fn element(xml: &str, name: &str) -> String {
     let (mut reader, mut text) = (reader(elements(xml, name).next().unwrap_or_default()), String::new());
     loop {
         match reader.read_event() {
-            Ok(Event::Text(part)) => text += &String::from_utf8_lossy(&part),
-            Ok(Event::CData(part)) => text += &String::from_utf8_lossy(&part),
+            Ok(Event::Text(part)) => text += &part,
+            Ok(Event::CData(part)) => text += &part,
             Ok(Event::GeneralRef(entity)) => {
-                let written = format!("&{};", String::from_utf8_lossy(&entity));
+                let written = format!("&{};", &*entity);
                 text += unescape(&written).as_deref().unwrap_or(&written);
             }
             Ok(Event::Eof) | Err(_) => return text,

@@ -111,8 +111,8 @@ impl KnownDamage {
     /// Recalls what earlier processes could not mend. The scrubber may take days to find it again. Blocks.
     pub fn load(&self, file: &StateFile) -> Result<(), LogError> {
         let Some(bytes) = file.read()? else { return Ok(()) };
-        let (places, logs): Stored =
-            postcard::from_bytes(&bytes).map_err(|error| Damage::new(file.path(), 0, error.to_string()))?;
+        let (places, logs): Stored = postcard::from_bytes(&bytes)
+            .map_err(|error| Damage::new(file.path(), 0, format!("it does not decode: {error:?}")))?;
         for (at, path, position) in &places {
             self.note_unmended(*at, &Damage::new(Path::new(path), *position, "it was found before a restart"));
         }
@@ -127,7 +127,7 @@ impl KnownDamage {
         let place = |(at, damage): Finding| (at, damage.file.display().to_string(), damage.position);
         let stored: Stored = (self.unmended().into_iter().map(place).collect(), self.unlisted().into_keys().collect());
         if stored != *saved {
-            file.store(&postcard::to_stdvec(&stored).expect("plain values always serialise"))?;
+            file.store(&postcard::to_vec(&stored).expect("plain values always serialise"))?;
             *saved = stored;
         }
         Ok(())

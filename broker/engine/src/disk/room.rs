@@ -106,7 +106,7 @@ impl DiskRoom {
         }
         let (floor, is_refused) = self.floor_of(need);
         let after = |left: u64| left.checked_sub(bytes as u64).filter(|after| *after >= floor);
-        let fits = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, after).is_ok();
+        let fits = self.left.try_update(Ordering::SeqCst, Ordering::SeqCst, after).is_ok();
         if !fits {
             is_refused.store(true, Ordering::SeqCst);
             // A disk that refuses anything counts as full, and is reported so.

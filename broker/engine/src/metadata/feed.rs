@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn a_fact_of_an_unknown_kind_halts_the_node_with_a_message_that_says_so() {
         // One envelope of kind 999: base 0, one fact, kind, version, no bytes.
-        let data = postcard::to_stdvec(&(0u64, vec![(999u16, 1u16, Vec::<u8>::new())])).expect("encodes");
+        let data = postcard::to_vec(&(0u64, vec![(999u16, 1u16, Vec::<u8>::new())])).expect("encodes");
         let item = FeedBatch { batch_no: 1, chain_hash: 0, data: data.into() };
         let fault = fault(&MetadataImage::default(), FeedItem { item: Some(Item::Batch(item)) });
         assert!(matches!(fault, FeedFault::Halt(text) if text.contains("unknown kind 999")));

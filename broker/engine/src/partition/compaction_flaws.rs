@@ -64,7 +64,7 @@ impl Partition {
             self.compaction.loss_noted_since = None;
         }
         let Some(flaws) = changed else { return };
-        match self.log.store_durable_page(PAGE, &postcard::to_stdvec(&flaws).expect("plain numbers always serialise")) {
+        match self.log.store_durable_page(PAGE, &postcard::to_vec(&flaws).expect("plain numbers always serialise")) {
             Ok(()) => self.flaws().1 = flaws,
             Err(LogError::DiskFull { .. }) => {}
             Err(error) => self.fail("storing what compaction has skipped", &error, out),

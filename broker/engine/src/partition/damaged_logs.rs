@@ -32,7 +32,7 @@ impl Losses {
     pub(crate) fn store(data: &DataDir, stray: &Path, found: &Salvage, is_done: bool) -> Result<(), LogError> {
         let doubtful_end = (!found.is_end_known).then_some(found.offsets.end);
         let losses = Self { lost: found.lost.clone(), left_out: found.undecided.clone(), doubtful_end, is_done };
-        let bytes = postcard::to_stdvec(&losses).expect("plain numbers always serialise");
+        let bytes = postcard::to_vec(&losses).expect("plain numbers always serialise");
         StateFile::new(data.storage().clone(), stray.join(LOSSES_FILE)).store(&bytes)
     }
 

@@ -29,7 +29,7 @@ impl Agreement {
     /// Stores it for the former log that the next reset leaves.
     pub(super) fn store(&self, log: &mut Log) -> Result<(), LogError> {
         let fields = (self.epoch.0, self.offsets.start, self.offsets.end);
-        log.store_durable_page(AGREEMENT_PAGE, &postcard::to_stdvec(&fields).expect("plain numbers always serialise"))
+        log.store_durable_page(AGREEMENT_PAGE, &postcard::to_vec(&fields).expect("plain numbers always serialise"))
     }
 
     /// None: there is no former log, or all its records are set aside already. Without a readable page, as after an upgrade, the
@@ -60,7 +60,7 @@ impl Agreement {
 /// Claims the former log that the next reset leaves.
 pub(super) fn claim(log: &mut Log, kept_from: u64, reported_from: u64, label: Label) -> Result<(), LogError> {
     log.sync()?;
-    let page = postcard::to_stdvec(&(kept_from, reported_from, label)).expect("plain numbers always serialise");
+    let page = postcard::to_vec(&(kept_from, reported_from, label)).expect("plain numbers always serialise");
     log.store_durable_page(CLAIM_PAGE, &page)
 }
 

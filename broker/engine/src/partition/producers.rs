@@ -77,7 +77,7 @@ fn checksum(at: TopicPartition, body: &[u8]) -> u32 {
 
 /// Serializes a value, with its checksum in front.
 pub(super) fn with_checksum(at: TopicPartition, value: &impl Serialize) -> Vec<u8> {
-    let body = postcard::to_stdvec(value).expect("plain numbers always serialise");
+    let body = postcard::to_vec(value).expect("plain numbers always serialise");
     [&checksum(at, &body).to_be_bytes()[..], &body[..]].concat()
 }
 
@@ -262,7 +262,7 @@ fn known_before(
 }
 
 fn encode_deleted(below: u64, batches: &[StoredBatch]) -> Vec<u8> {
-    postcard::to_stdvec(&(below, batches.iter().map(row).collect::<Vec<_>>())).expect("plain numbers always serialise")
+    postcard::to_vec(&(below, batches.iter().map(row).collect::<Vec<_>>())).expect("plain numbers always serialise")
 }
 
 /// The producers of the deleted batches. Only another replica can replace their page, so without it the log counts as damaged.

@@ -260,7 +260,7 @@ impl Lifecycle {
             return;
         }
         self.epoch = Some(epoch);
-        self.ready_from = Some(self.image.batch_no).filter(|_| self.is_fenced() && self.is_proved());
+        self.ready_from = (self.is_fenced() && self.is_proved()).then_some(self.image.batch_no);
         self.register_at = None;
         self.heartbeats.hurry(now);
         effects.push(Effect::StoreEpoch(epoch));

@@ -113,6 +113,7 @@ fn pair(folder: &Path, name: &str) -> Pair {
 }
 
 fn acceptor(server: &Pair, client: &Pair) -> TlsAcceptor {
+    #[expect(deprecated, reason = "Seawall uses ring, which has no post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = rustls::RootCertStore::empty();
     roots.add(client.cert.clone()).expect("a certificate");

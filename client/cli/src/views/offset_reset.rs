@@ -126,7 +126,7 @@ fn select(
     };
     let candidates = match target {
         Target::Offsets(offsets) => Some(offsets),
-        Target::Start(_) | Target::Shift(_) => Some(committed).filter(|_| selection.is_empty()),
+        Target::Start(_) | Target::Shift(_) => selection.is_empty().then_some(committed),
     };
     let mut selected = BTreeMap::<String, Option<Vec<u32>>>::new();
     if let Some(candidates) = candidates {

@@ -201,7 +201,7 @@ fn better_leader(
     let is_ready = |b: &BrokerId| steady.contains(b) && old.isr.contains(b) && !old.removing.contains(b);
     let preferred = preferred_leader(image, topic, old)?;
     if preferred == leader || is_ready(&preferred) {
-        return Some(preferred).filter(|_| preferred != leader);
+        return (preferred != leader).then_some(preferred);
     }
     let areas = image.leader_areas(topic.id);
     best_leader(image, topic.id, old.replicas.iter().copied().filter(is_ready))

@@ -299,7 +299,10 @@ pub(crate) fn maintain(work: &mut Work<'_>) {
     }
     progress.check_at = now + OBSERVER_CHECK_MS;
     let image = work.draft.state().clone();
-    let gone = Some(progress.gone(&image, now)).filter(|_| is_repairing(&image)).unwrap_or_default();
+    let mut gone = progress.gone(&image, now);
+    if !is_repairing(&image) {
+        gone.clear();
+    }
     let space = Space::of(&image, work.sessions);
     work.sessions.progress.observers.follow_copies(&image, &space, now);
     let awaits_sizes = work.sessions.active_since().is_some_and(|since| now < since + OBSERVER_SIZE_WAIT_MS);

@@ -5,6 +5,7 @@ use super::*;
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use protocol::metadata::record::{Fact, TopicPurged};
+use std::collections::BTreeMap;
 
 type Append = AppendEntriesRequest<TypeConfig>;
 type Voters = Membership<VoterId, VoterNode>;
@@ -36,12 +37,16 @@ fn voters(ids: &[u32]) -> Voters {
     Membership::new(vec![nodes.keys().copied().collect()], nodes).expect("voters with their nodes")
 }
 
-/// A membership that openraft's constructor would refuse, but a peer can send.
+/// A membership that no controller makes, but a peer can send.
 fn forged(configs: &[&[u32]], nodes: &[u32]) -> Voters {
+    decoded(configs, nodes).expect("a membership is these two")
+}
+
+fn decoded(configs: &[&[u32]], nodes: &[u32]) -> Option<Voters> {
     let configs: Vec<BTreeSet<VoterId>> = configs.iter().map(|c| c.iter().map(|id| voter(*id)).collect()).collect();
     let nodes: BTreeMap<_, _> = nodes.iter().map(|id| (voter(*id), VoterNode::default())).collect();
-    let bytes = postcard::to_stdvec(&(configs, nodes)).expect("plain maps");
-    postcard::from_bytes(&bytes).expect("a membership is these two")
+    let bytes = postcard::to_vec(&(configs, nodes)).expect("plain maps");
+    postcard::from_bytes(&bytes).ok()
 }
 
 fn legal() -> Append {
@@ -165,7 +170,7 @@ fn malformed_memberships_are_refused() {
     assert_eq!(named(forged(&[], &[1])), "entries.membership", "nobody votes");
     assert_eq!(named(forged(&[&[]], &[1])), "entries.membership", "an empty set");
     assert_eq!(named(forged(&[&[1, 2], &[]], &[1, 2])), "entries.membership", "an empty set beside another");
-    assert_eq!(named(forged(&[&[1, 2]], &[1])), "entries.membership", "a voter without a node");
+    assert_eq!(decoded(&[&[1, 2]], &[1]), None, "a voter without a node");
     assert_eq!(named(forged(&[&[1], &[1, 2], &[2]], &[1, 2])), "entries.membership", "three sets");
     assert_eq!(named(forged(&[&[0]], &[0])), "entries.membership", "id 0");
     let joint = forged(&[&[1, 2], &[2, 3]], &[1, 2, 3, 4]);
@@ -206,7 +211,7 @@ fn snapshots_that_no_leader_sends_are_refused() {
     let mut head = legal_head();
     voters_of(&mut head, Some(id(7, 21)), voters(&[1]));
     assert_eq!(field(snapshot(&head, BatchNo(9), &local())), "meta.last_membership.log_id");
-    voters_of(&mut head, Some(id(7, 19)), forged(&[&[1]], &[]));
+    voters_of(&mut head, Some(id(7, 19)), forged(&[&[]], &[1]));
     assert_eq!(field(snapshot(&head, BatchNo(9), &local())), "meta.last_membership");
     assert_eq!(field(snapshot(&legal_head(), BatchNo(8), &local())), "data.batch_no");
 }

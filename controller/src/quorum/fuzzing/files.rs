@@ -150,7 +150,7 @@ pub fn raft_directories() -> Vec<Vec<u8>> {
     }
     let (disk, _) = Disk::open(&shared(&disk.fork()), Path::new(DIR), SEGMENT_BYTES).expect("it was closed cleanly");
     for entry in disk.read_all(PURGED, u64::MAX).expect("nothing damaged this fork").iter().take(6) {
-        let payload = postcard::to_stdvec(&entry.payload).expect("what was decoded can be encoded");
+        let payload = postcard::to_vec(&entry.payload).expect("what was decoded can be encoded");
         corpus.push([&[3, 4], &payload[..]].concat());
     }
     corpus

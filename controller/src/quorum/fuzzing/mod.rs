@@ -16,14 +16,13 @@ use super::snapshot::{ImageBytes, Snapshot, SnapshotStore};
 use super::state_machine::StateMachine;
 use super::types::alias::{CommittedLeaderId, Entry, LogId, Payload, Vote};
 use super::types::{BatchBytes, SnapshotHead, TypeConfig, VoterId, VoterNode};
+use super::wire::SentVoteRequest;
 use crate::feed::Feed;
 use crate::fuzzing::Depth;
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
 use openraft::entry::RaftEntry;
-use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, VoteResponse};
 use openraft::{EntryPayload, Membership};
 use protocol::ids::BatchNo;
 use protocol::metadata::batch::MetadataBatch;
@@ -97,10 +96,10 @@ fn flush(disk: &mut Disk) {
 /// Decodes a value, and checks that it can be encoded and decoded again.
 fn round_trip<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Option<T> {
     let value = postcard::from_bytes::<T>(bytes).ok()?;
-    let written = postcard::to_stdvec(&value).expect("what was read can be written");
+    let written = postcard::to_vec(&value).expect("what was read can be written");
     let again: T = postcard::from_bytes(&written).expect("what was written can be read");
     assert_eq!(
-        postcard::to_stdvec(&again).expect("what was read can be written again"),
+        postcard::to_vec(&again).expect("what was read can be written again"),
         written,
         "it changes when it is encoded again"
     );
@@ -125,7 +124,7 @@ pub fn raft_payload(kind: u8, bytes: &[u8]) -> Depth {
     let asked = SentAppend { me, term: TERM, prev: Some(id(3, 3)), last: Some(id(3, 6)) };
     match kind % KINDS {
         0 => round_trip::<AppendEntriesRequest<TypeConfig>>(bytes).map_or(Depth::Refused, receive),
-        1 => checked::<VoteRequest<TypeConfig>>(bytes, |question| admission::vote(question, &local)),
+        1 => checked::<SentVoteRequest>(bytes, |question| admission::vote(&question.received(led(TERM, 1)), &local)),
         2 => checked::<TransferLeaderRequest<TypeConfig>>(bytes, |word| admission::transfer(word, &local)),
         3 => round_trip::<SnapshotHead>(bytes).map_or(Depth::Refused, |head| install(head, None)),
         4 => checked::<StreamAppendResult<TypeConfig>>(bytes, |answer| admission::streamed(answer, Some(&asked))),
@@ -176,7 +175,7 @@ fn append(request: AppendEntriesRequest<TypeConfig>) -> bool {
     flush(&mut disk);
     drop(disk);
     let read = opened(&memory).read_all(first, u64::MAX).expect("what was written can be read");
-    let bytes = |entries: &[Entry]| postcard::to_stdvec(entries).expect("entries can be written");
+    let bytes = |entries: &[Entry]| postcard::to_vec(entries).expect("entries can be written");
     assert_eq!(bytes(&read), bytes(&new), "the log returns other entries than were accepted");
     apply(read);
     true

@@ -46,13 +46,14 @@ fn batch(below: Below<'_>) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// A membership that openraft's constructor would refuse, but a peer can send.
+/// A membership that no controller makes, but a peer can send. Each voter has a node, or it would not decode.
 fn odd_voters(below: Below<'_>) -> Membership<VoterId, VoterNode> {
     let set = |below: Below<'_>| (0..below(4)).map(|_| voter(one(below, &[0, 1, 2, 3, u32::MAX]))).collect();
     let configs: Vec<BTreeSet<VoterId>> = (0..below(4)).map(|_| set(below)).collect();
-    let known: BTreeSet<VoterId> = set(below);
+    let mut known: BTreeSet<VoterId> = set(below);
+    known.extend(configs.iter().flatten().copied());
     let nodes: BTreeMap<_, _> = known.into_iter().map(|voter| (voter, VoterNode::default())).collect();
-    let bytes = postcard::to_stdvec(&(configs, nodes)).expect("maps of plain values always serialise");
+    let bytes = postcard::to_vec(&(configs, nodes)).expect("maps of plain values always serialise");
     postcard::from_bytes(&bytes).expect("a membership is these two")
 }
 
@@ -122,17 +123,17 @@ pub fn raft_message(kind: u8, below: &mut dyn FnMut(u64) -> u64) -> Vec<u8> {
     let fair_id = |below: Below<'_>| if below(2) == 0 { Some(id(3, below(6))) } else { maybe_id(below) };
     let leader = |below: Below<'_>| if below(2) == 0 { led(3 + below(3), 1) } else { any_vote(below) };
     let written = match kind {
-        0 => postcard::to_stdvec(&any_append(below)),
+        0 => postcard::to_vec(&any_append(below)),
         1 => {
             let (vote, last_log_id) = (candidate(below), fair_id(below));
-            let leadership_transfer = below(3) == 0;
-            postcard::to_stdvec(&VoteRequest::<TypeConfig> { vote, last_log_id, leadership_transfer })
+            let handed_over = below(3) == 0;
+            postcard::to_vec(&SentVoteRequest { vote, last_log_id, handed_over })
         }
         2 => {
             let to = voter(one(below, &[1, 2, 3]));
-            postcard::to_stdvec(&TransferLeaderRequest::<TypeConfig>::new(leader(below), to, fair_id(below)))
+            postcard::to_vec(&TransferLeaderRequest::<TypeConfig>::new(leader(below), to, fair_id(below)))
         }
-        3 => postcard::to_stdvec(&head(below)),
+        3 => postcard::to_vec(&head(below)),
         4 => {
             let answer: StreamAppendResult<TypeConfig> = match below(4) {
                 0 => Ok(Some(id(3, 6))),
@@ -140,14 +141,14 @@ pub fn raft_message(kind: u8, below: &mut dyn FnMut(u64) -> u64) -> Vec<u8> {
                 2 => Err(StreamAppendError::Conflict(one(below, &[id(3, 3), id(3, 2), id(9, 9)]))),
                 _ => Err(StreamAppendError::HigherVote(any_vote(below))),
             };
-            postcard::to_stdvec(&answer)
+            postcard::to_vec(&answer)
         }
         5 => {
             let (vote, last_log_id) = (candidate(below), fair_id(below));
-            postcard::to_stdvec(&VoteResponse::<TypeConfig> { vote, vote_granted: below(2) == 0, last_log_id })
+            postcard::to_vec(&VoteResponse::<TypeConfig> { vote, vote_granted: below(2) == 0, last_log_id })
         }
-        6 => postcard::to_stdvec(&SnapshotResponse::<TypeConfig> { vote: any_vote(below) }),
-        _ => postcard::to_stdvec(&payload(below)),
+        6 => postcard::to_vec(&SnapshotResponse::<TypeConfig> { vote: any_vote(below) }),
+        _ => postcard::to_vec(&payload(below)),
     };
     written.expect("these can be written")
 }

@@ -5,12 +5,13 @@ use super::super::snapshot::ImageBytes;
 use super::super::transport::Call;
 use super::super::types::alias::{CommittedLeaderId, Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 use super::super::types::{BatchBytes, SnapshotHead, TypeConfig, encode};
+use super::super::wire::SentVoteRequest;
 use super::cluster::{ALL, Cluster, spec};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use openraft::raft::AppendEntriesRequest;
 use protocol::ids::BatchNo;
 use protocol::metadata::image::MetadataImage;
 
@@ -53,7 +54,7 @@ async fn no_message_of_a_peer_stops_a_member_or_stays_in_its_log() {
         let answers: Vec<_> = node.serve_appends(requests.boxed()).collect().await;
         assert_eq!(answers.into_iter().map(field).collect::<Vec<_>>(), [wrong], "the stream ends with the refusal");
     }
-    let question = VoteRequest::<TypeConfig>::new(vote, Some(last));
+    let question = SentVoteRequest { vote, last_log_id: Some(last), handed_over: false };
     assert_eq!(field(node.serve(Call::Vote, encode(&question)).await), "vote.committed");
     let membership = node.raft.metrics().borrow_watched().membership_config.membership().clone();
     let last_membership = StoredMembership::new(Some(last), membership);

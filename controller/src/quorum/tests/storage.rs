@@ -463,7 +463,7 @@ fn a_frame_with_more_offsets_than_entries_is_damage() {
     log::storage::create_dir_durably(&memory, &dir.join("log")).expect("a healthy disk");
     let (mut log, _) =
         log::Log::open(Arc::clone(&storage), &dir.join("log"), log::LogConfig::default()).expect("empty");
-    let payload = postcard::to_stdvec(&Payload::Blank).expect("a blank can be written");
+    let payload = postcard::to_vec(&Payload::Blank).expect("a blank can be written");
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push(0, Some(&0u32.to_be_bytes()), Some(&payload), &[]).expect("a small record");
     let mut frame = builder.build().expect("a small batch");

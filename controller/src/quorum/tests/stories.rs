@@ -3,13 +3,14 @@
 use super::super::transport::Call;
 use super::super::types::alias::Vote;
 use super::super::types::{TypeConfig, encode};
+use super::super::wire::SentVoteRequest;
 use super::super::{ChangeError, Lead, ServeError, Verdict, VoterChange, VoterId, WriteError};
 use super::cluster::{ALL, Cluster, SOON, eventually, next_batch, others, retention, spec, timers};
 use crate::limits::SNAPSHOT_LOG_BYTES;
 use bytes::Bytes;
 use log::storage::memory::{Fault, Op};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::raft::VoteResponse;
 use protocol::ids::BatchNo;
 use protocol::metadata::record::METADATA_VERSION_MAX;
 use std::collections::{BTreeMap, BTreeSet};
@@ -271,11 +272,11 @@ async fn a_wiped_disk_is_another_voter() {
     let assert_gets_no_vote = async |candidate, last_log_id| {
         cluster.until("it would grant votes", leader, |quorum| !quorum.just_started()).await;
         // After a transfer no lease counts, so only the log decides.
-        let request =
-            VoteRequest::<TypeConfig> { vote: Vote::new(1000, candidate), last_log_id, leadership_transfer: true };
+        let term = cluster.node(leader).status().term + 1;
+        let request = SentVoteRequest { vote: Vote::new(term, candidate), last_log_id, handed_over: true };
         let answer = cluster.node(leader).serve(Call::Vote, encode(&request)).await.expect("it is well formed");
         let answer: VoteResponse<TypeConfig> = postcard::from_bytes(&answer).expect("an answer");
-        assert!(!answer.vote_granted && answer.vote.leader_id.term < 1000, "{answer:?}");
+        assert!(!answer.vote_granted && answer.vote.leader_id.term < term, "{answer:?}");
     };
     assert_gets_no_vote(new, None).await;
     let mut joining = spec(wiped);

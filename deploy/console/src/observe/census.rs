@@ -194,7 +194,7 @@ impl Group {
             None => [now; 3],
         };
         let (first, elapsed) = (marks[0], now.at.saturating_sub(marks[0].at));
-        let rate = |change: Option<f64>| Some(per_second(change?, elapsed)).filter(|_| elapsed >= RATE_SPAN_MS_MIN);
+        let rate = |change: Option<f64>| (elapsed >= RATE_SPAN_MS_MIN).then_some(per_second(change?, elapsed));
         Self {
             name: measured.group,
             state: measured.state,

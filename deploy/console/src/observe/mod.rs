@@ -153,7 +153,7 @@ impl Observer {
         // Once in each pause, so that a page that stays open on a name that does not exist cannot set the pace.
         let (now, pause_ms) = (clock::now(), self.census_pause().as_millis() as u64);
         let is_rested = |at: u64| (at <= now).then_some(now + pause_ms);
-        if is_missing && self.next_hurry.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_rested).is_ok() {
+        if is_missing && self.next_hurry.try_update(Ordering::Relaxed, Ordering::Relaxed, is_rested).is_ok() {
             self.census.outdate();
         }
         self.census().await

@@ -107,7 +107,7 @@ impl Listing {
 
 fn cursor_text(reader: &Reader, state: &impl Serialize) -> String {
     STANDARD.encode(
-        postcard::to_stdvec(&(reader.topic_id, &reader.seen, state)).expect("a cursor consists of numbers and maps"),
+        postcard::to_vec(&(reader.topic_id, &reader.seen, state)).expect("a cursor consists of numbers and maps"),
     )
 }
 

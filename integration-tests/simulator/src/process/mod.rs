@@ -366,7 +366,7 @@ impl Process {
         let mut taken =
             if self.is(Point::FlushesTogether) { std::mem::take(&mut self.flushes) } else { BTreeMap::new() };
         taken.insert(number, (instance, job));
-        let journal = Some(self.data.journal()).filter(|_| !self.is(Point::NoJournal));
+        let journal = (!self.is(Point::NoJournal)).then_some(self.data.journal());
         self.seen.extend((journal.is_some() && taken.len() > 1).then_some(Sometimes::FlushedTogether));
         let (waiting, jobs): (Vec<_>, Vec<_>) =
             taken.into_iter().map(|(number, (of, job))| ((number, of), job)).unzip();

@@ -362,7 +362,7 @@ impl Worker {
         let mut number = None;
         let (code, me) = match response {
             Response::InitProducerId(r) => (r.error_code, Some((r.producer_id, r.producer_epoch))),
-            Response::End(r) => (r.error_code, Some((r.producer_id, r.producer_epoch)).filter(|_| self.bumps_epoch)),
+            Response::End(r) => (r.error_code, self.bumps_epoch.then_some((r.producer_id, r.producer_epoch))),
             Response::AddOffsets(r) => (r.error_code, None),
             Response::AddPartitions(r) => {
                 number = transactions::notes::confirmed_number(&r);

@@ -52,11 +52,11 @@ impl Space {
     pub(super) fn take(&self, blocks: u64) -> bool {
         let capacity = self.capacity.load(Ordering::Relaxed);
         let more = |used: u64| used.checked_add(blocks).filter(|sum| *sum <= capacity);
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
+        self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
     }
 
     pub(super) fn give_back(&self, blocks: u64) {
         let less = |used: u64| Some(used.saturating_sub(blocks));
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).ok();
+        self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, less).ok();
     }
 }

@@ -86,7 +86,7 @@ impl History {
             let timestamp = 1_000_000 + (self.written * 7_919 % 1_000) as i64;
             let key = write.key.map(|key| [key.wrapping_add(number)]);
             let value = [self.written.to_string().as_bytes(), &[b'.'; 60]].concat();
-            let value = Some(&value[..]).filter(|_| write.has_values || key.is_none());
+            let value = (write.has_values || key.is_none()).then_some(&value[..]);
             builder.push(timestamp, key.as_ref().map(|key| &key[..]), value, &[]).expect("small record");
         }
         let mut bytes = builder.build().expect("small batch");

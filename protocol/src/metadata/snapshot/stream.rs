@@ -45,7 +45,7 @@ impl ChunkWriter {
     }
 
     pub(super) fn push(&mut self, envelope: &Envelope) {
-        let bytes = postcard::to_stdvec(envelope).expect("envelopes hold only types that postcard can always write");
+        let bytes = postcard::to_vec(envelope).expect("envelopes hold only types that postcard can always write");
         if !self.open.is_empty() && HEAD_BYTES + self.open.len() + bytes.len() > self.limit {
             self.close();
         }
@@ -134,7 +134,8 @@ impl SnapshotDecoder {
         }
         let mut rest = body;
         while !rest.is_empty() {
-            let (envelope, behind): (Envelope, _) = postcard::take_from_bytes(rest).map_err(|e| self.malformed(e))?;
+            let (envelope, behind): (Envelope, _) =
+                postcard::take_from_bytes(rest).map_err(|e| self.malformed(format!("{e:?}")))?;
             rest = behind;
             self.read_fact(&envelope)?;
         }

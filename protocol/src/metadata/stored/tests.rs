@@ -125,7 +125,7 @@ fn with_additions() -> Vec<Later> {
 
 /// What a released program makes of a batch with this fact.
 fn decoded_by_released_program(fact: &Later) -> Result<MetadataBatch, BatchDecodeError> {
-    MetadataBatch::decode(&postcard::to_stdvec(&(0u64, vec![fact.to_envelope()])).expect("postcard writes envelopes"))
+    MetadataBatch::decode(&postcard::to_vec(&(0u64, vec![fact.to_envelope()])).expect("postcard writes envelopes"))
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn a_fact_that_uses_something_new_is_written_as_version_2_and_read_back_whole() 
     for fact in with_additions() {
         let envelope = fact.to_envelope();
         assert_eq!((envelope.kind, envelope.version), (fact.kind(), 2));
-        assert_eq!(fact.encoded_len(), postcard::to_stdvec(&envelope).expect("postcard writes envelopes").len());
+        assert_eq!(fact.encoded_len(), postcard::to_vec(&envelope).expect("postcard writes envelopes").len());
         assert_eq!(Later::from_envelope(&envelope), Ok(fact));
     }
 }

@@ -329,7 +329,7 @@ fn stored(name: &str, make: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
 }
 
 fn golden(name: &str, envelope: &Envelope) -> Envelope {
-    let bytes = postcard::to_stdvec(envelope).expect("postcard writes envelopes");
+    let bytes = postcard::to_vec(envelope).expect("postcard writes envelopes");
     let version = envelope.version;
     let stored = stored(&format!("facts/v{version}/{name}.bin"), || bytes.clone());
     assert_eq!(stored, bytes, "{name}: the bytes of version {version} have changed");

@@ -173,6 +173,7 @@ async fn through_proxy<T>(scheme: &str, greet: impl AsyncFnOnce(&mut TcpStream) 
     let (authority, ca) = new_ca();
     let names = rcgen::CertificateParams::new(["issuer.example".to_owned()]).expect("a name");
     let chain = vec![names.signed_by(&key, &authority).expect("a certificate").der().clone()];
+    #[expect(deprecated, reason = "Seawall uses ring, which has no post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.expect("they are supported").with_no_client_auth();

@@ -20,6 +20,7 @@ pub(super) const USABLE_KEYS: &str = "RSA with 2048, 3072 or 4096 bits, ECDSA wi
 
 /// The cryptography of every connection.
 pub(super) fn provider() -> Arc<CryptoProvider> {
+    #[expect(deprecated, reason = "Seawall uses ring, which has no post-quantum key exchange")]
     let ring = rustls::crypto::ring::default_provider();
     Arc::new(CryptoProvider { signature_verification_algorithms: ALGORITHMS, ..ring })
 }

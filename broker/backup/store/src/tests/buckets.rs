@@ -203,6 +203,7 @@ async fn a_certificate_is_checked_against_the_configured_ca() {
     let (right, wrong, key) = (authority(), authority(), rcgen::KeyPair::generate().unwrap());
     let names = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     let chain = vec![names.signed_by(&key, &right).unwrap().der().clone()];
+    #[expect(deprecated, reason = "Seawall uses ring, which has no post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let server = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());

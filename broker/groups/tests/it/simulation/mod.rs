@@ -195,7 +195,7 @@ impl Simulation {
             0..=2 if self.clients.len() < 7 => {
                 let instance = format!("instance-{}", self.random.below(4));
                 let is_free = self.clients.iter().all(|client| client.instance.as_ref() != Some(&instance));
-                let instance = Some(instance).filter(|_| is_free && self.random.one_in(2));
+                let instance = (is_free && self.random.one_in(2)).then_some(instance);
                 self.start(instance);
             }
             3 => self.change_topics(),

@@ -95,7 +95,7 @@ fn whatever_was_truncated_or_restarted_a_replica_knows_what_its_log_says() {
                     with_open += u32::from(transactions.known.values().any(|known| known.open.is_some()));
                 }
                 1 => {
-                    let saved = postcard::to_stdvec(&transactions).expect("it has only numbers");
+                    let saved = postcard::to_vec(&transactions).expect("it has only numbers");
                     transactions = postcard::from_bytes(&saved).expect("it was written so");
                 }
                 2 | 3 => {

@@ -93,7 +93,7 @@ fn write() -> Vec<u8> {
         .collect();
     let image = fold(&batches);
     let (chain_hash, image_hash, snapshot) = (image.chain_hash, image_hash(&image), encode(&image).concat());
-    postcard::to_stdvec(&History { batches, chain_hash, image_hash, snapshot }).expect("postcard writes plain data")
+    postcard::to_vec(&History { batches, chain_hash, image_hash, snapshot }).expect("postcard writes plain data")
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn every_variant_of_version_1_keeps_its_bytes() {
     let (facts, restored) = (variants_of_facts(), variants_of_restored());
     let written: (Vec<Envelope>, Vec<Envelope>) =
         (facts.iter().map(Fact::to_envelope).collect(), restored.iter().map(Restored::to_envelope).collect());
-    let bytes = postcard::to_stdvec(&written).expect("postcard writes envelopes");
+    let bytes = postcard::to_vec(&written).expect("postcard writes envelopes");
     assert_eq!(stored("facts/variants-v1.bin", || bytes.clone()), bytes);
     assert_eq!(written.0.iter().map(Fact::from_envelope).collect::<Result<Vec<_>, _>>(), Ok(facts));
     assert_eq!(written.1.iter().map(Restored::from_envelope).collect::<Result<Vec<_>, _>>(), Ok(restored));
@@ -109,7 +109,7 @@ fn every_cause_of_a_loss_keeps_its_bytes() {
 #[test]
 fn ids_and_enums_in_the_files_of_other_crates_keep_their_bytes() {
     let ids = (BrokerId(300), ControllerId(2), LeaderEpoch(3), Offset(4));
-    assert_eq!(postcard::to_stdvec(&ids), Ok(vec![0xac, 2, 2, 3, 4]));
-    assert_eq!(postcard::to_stdvec(&[NodeRole::Controller, NodeRole::Broker]), Ok(vec![0, 1]));
-    assert_eq!(postcard::to_stdvec(&[FlushPolicy::Sync, FlushPolicy::Interval, FlushPolicy::Os]), Ok(vec![0, 1, 2]));
+    assert_eq!(postcard::to_vec(&ids), Ok(vec![0xac, 2, 2, 3, 4]));
+    assert_eq!(postcard::to_vec(&[NodeRole::Controller, NodeRole::Broker]), Ok(vec![0, 1]));
+    assert_eq!(postcard::to_vec(&[FlushPolicy::Sync, FlushPolicy::Interval, FlushPolicy::Os]), Ok(vec![0, 1, 2]));
 }

@@ -342,6 +342,7 @@ async fn version(
     for cert in crate::tls::files::certificates(&authorities.path("ours.pem"), &ca).expect("a CA") {
         roots.add(cert).expect("a CA");
     }
+    #[expect(deprecated, reason = "Seawall uses ring, which has no post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[speaks])

@@ -92,6 +92,7 @@ async fn grpc_and_kafka_clients_share_a_listener() {
     let mut roots = rustls::RootCertStore::empty();
     let ca = std::fs::read(authorities.path("ours.pem")).expect("it was written");
     roots.add(CertificateDer::from_pem_slice(&ca).expect("a CA")).expect("a CA");
+    #[expect(deprecated, reason = "Seawall uses ring, which has no post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let client = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let client = client.expect("versions").with_root_certificates(roots).with_no_client_auth();
@@ -123,6 +124,7 @@ async fn a_certificate_without_its_key_is_refused() {
     let _counting = metrics::set_default_local_recorder(&counts);
     let load = |id| Credentials::load(authorities.files(Some(&broker(id)), Some("ours.pem")), node(id)).expect("good");
     let dialer = Dialer::tls(load(2));
+    #[expect(deprecated, reason = "Seawall uses ring, which has no post-quantum key exchange")]
     let provider = || Arc::new(rustls::crypto::ring::default_provider());
 
     let server = rustls::ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();

@@ -297,7 +297,7 @@ fn the_old_log_waits_by_itself_even_if_its_damaged_copy_is_reported() {
     let (mut core, (image, epoch)) = (core(&MemStorage::new()), elected_uncleanly());
     let (mut log, _) = core.data.open_partition(at(10, 0).topic.0, 0, LogConfig::default()).expect("a new log");
     append(&mut log, "first");
-    let page = postcard::to_stdvec(&(epoch.0, 0_u64, 2_u64)).expect("plain numbers");
+    let page = postcard::to_vec(&(epoch.0, 0_u64, 2_u64)).expect("plain numbers");
     log.store_durable_page("former-agreed", &page).expect("room");
     log.set_aside_for_copy(0, 4).expect("room");
     log.close_clean().expect("a sound disk");
