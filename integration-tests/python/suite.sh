@@ -24,5 +24,5 @@ make_venv() {
 
 # `fetch_jars POM FOLDER`
 fetch_jars() {
-  mvn -q -B -f "$1" org.apache.maven.plugins:maven-dependency-plugin:2.8:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$2"
+  mvn -q -B -f "$1" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$2"
 }

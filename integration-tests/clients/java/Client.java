@@ -182,7 +182,7 @@ public class Client {
         check("altered config", config.value() + " " + config.source(), "86400000 DYNAMIC_TOPIC_CONFIG");
         admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(4))).all().get();
         check("partitions after adding one", admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().size(), 4);
-        admin.alterConsumerGroupOffsets(group, Map.of(partitions.get(0), new OffsetAndMetadata(10))).all().get();
+        admin.alterConsumerGroupOffsets(group, Map.of(partitions.getFirst(), new OffsetAndMetadata(10))).all().get();
         check("offsets after a reset", committed(group), Map.of(0, 10L, 1, 333L, 2, 333L));
     }
 
@@ -198,7 +198,7 @@ public class Client {
     void write(KafkaProducer<String, String> producer, String value, String group, long offset) throws Exception {
         producer.beginTransaction();
         try (var member = consumer(group, "classic")) {
-            producer.sendOffsetsToTransaction(Map.of(partitions.get(0), new OffsetAndMetadata(offset)), member.groupMetadata());
+            producer.sendOffsetsToTransaction(Map.of(partitions.getFirst(), new OffsetAndMetadata(offset)), member.groupMetadata());
         }
         producer.send(new ProducerRecord<>(topic, 3, null, value)).get();
     }
@@ -246,8 +246,8 @@ public class Client {
     }
 
     void delete(Collection<String> groups) throws Exception {
-        var gone = admin.deleteRecords(Map.of(partitions.get(0), RecordsToDelete.beforeOffset(100))).lowWatermarks();
-        check("first offset after deleting records", gone.get(partitions.get(0)).get().lowWatermark(), 100L);
+        var gone = admin.deleteRecords(Map.of(partitions.getFirst(), RecordsToDelete.beforeOffset(100))).lowWatermarks();
+        check("first offset after deleting records", gone.get(partitions.getFirst()).get().lowWatermark(), 100L);
         admin.deleteConsumerGroups(groups).all().get();
         check("deleted groups in the list", groups().stream().filter(groups::contains).toList(), List.of());
         admin.deleteTopics(List.of(topic)).all().get();
@@ -262,8 +262,8 @@ public class Client {
             List<String> groups = List.of(client.consume(values, "classic"), client.consume(values, "consumer"));
             client.lookUp();
             client.list(groups);
-            client.alter(groups.get(0));
-            client.transact(groups.get(0));
+            client.alter(groups.getFirst());
+            client.transact(groups.getFirst());
             client.delete(groups);
         } catch (Exception error) {
             System.err.println("java: " + error);

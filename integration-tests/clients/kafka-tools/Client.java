@@ -32,6 +32,7 @@ public class Client {
     }
 
     /** Thrown where a tool would end the process. */
+    @SuppressWarnings("serial")
     static class Ended extends Error {}
 
     static void check(String what, Object got, Object wanted) {
@@ -71,7 +72,7 @@ public class Client {
             System.setOut(formerOut);
             System.setErr(formerErr);
         }
-        int code = codes.isEmpty() ? 0 : codes.get(0);
+        int code = codes.isEmpty() ? 0 : codes.getFirst();
         check("exit code of " + tool + " " + String.join(" ", options) + ", which prints " + printed + complaints, code, 0);
         return printed.toString().lines().toList();
     }

@@ -135,7 +135,7 @@ class Generators:
     def java_bulk(self) -> Iterator[Callable[[System, Topic, int, int, str], Usage]]:
         """A function like `bulk` that uses Bulk.java."""
         if not (self.folder / "Bulk.class").exists():
-            strict = ["-proc:none", "-Xlint:all,-path,-classfile", "-Werror"]
+            strict = ["--release", "25", "-Xlint:all,-path,-classfile", "-Werror"]
             subprocess.run(["javac", *strict, "-cp", f"{self.jars}/*", "-d", self.folder, HERE / "Bulk.java"], check=True)
 
         def write(system: System, topic: Topic, size: int, records: int, compression: str) -> Usage:
