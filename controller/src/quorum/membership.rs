@@ -1,18 +1,18 @@
-//! Changes the set of voters. New voters first join as learners and catch up. Then the new set replaces the old one:
-//! in one entry if every majority of one overlaps every majority of the other, and otherwise by joint consensus, which
-//! takes two entries between which both sets vote. A change that stops after the first entry is completed right after
-//! the failure, before the next change, or by the next leader. A change runs as its own task, so it continues if its
-//! caller goes away. Each step is refused if the membership or the term has changed since the previous step.
+//! Changes the set of voters. New voters first join as learners and catch up. Then a joint consensus change replaces
+//! the old set: it takes two entries, and between them both sets vote. A change that stops after the first entry is
+//! completed right after the failure, before the next change, or by the next leader. A change runs as its own task, so
+//! it continues if its caller goes away. Each step is refused if the membership or the term has changed since the
+//! previous step.
 
 use super::guard::{DcVerdict, LayoutRefused, ToleranceLost, check_change, check_layout, verdicts};
 use super::member::Quorum;
 use super::types::alias::{CommittedLeaderId, LogId};
 use super::types::{Lead, VoterId, VoterNode, VoterSpec};
 use crate::limits::{MEMBERSHIP_CHECK, MEMBERSHIP_REPAIR_DEADLINE, VOTERS_MAX};
-use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::Precondition;
+use openraft::{ChangeMembers, EntryPayload, Membership};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -72,6 +72,12 @@ pub enum ChangeError {
 }
 
 type Members = BTreeMap<VoterId, VoterNode>;
+
+/// A membership entry to write.
+enum Step {
+    Edit { members: ChangeMembers<VoterId, VoterNode>, retain: bool },
+    Joint(Membership<VoterId, VoterNode>),
+}
 
 /// The state that a step of a change relies on.
 #[derive(Debug, Clone, Copy)]
@@ -188,7 +194,7 @@ impl Quorum {
         }
     }
 
-    /// Replaces the voters in one change. The change may take two entries, and once the first is written, any leader
+    /// Replaces the voters in one joint change. The change takes two entries, and once the first is written, any leader
     /// can complete it. So an error does not mean that the change failed: it has succeeded if the target membership is
     /// committed, and has certainly failed only if the membership is still the original one.
     pub(super) async fn switch(
@@ -198,8 +204,7 @@ impl Quorum {
         deadline: Instant,
     ) -> Result<(), ChangeError> {
         let from = basis.membership;
-        let change = ChangeMembers::ReplaceAllVoters(target.clone());
-        let Err(error) = self.change(change, false, basis, deadline).await else { return Ok(()) };
+        let Err(error) = self.change_jointly(&target, basis, deadline).await else { return Ok(()) };
         // The entry that completed the joint change, if this call wrote it. It is committed, even if the metrics do not
         // show that yet.
         let mut finished = None;
@@ -222,6 +227,34 @@ impl Quorum {
         Err(ChangeError::Unknown(format!("{error}; the change is under way, and the next leader completes it")))
     }
 
+    /// Writes both entries of a joint change. openraft would skip the first if all old and new majorities overlap. But
+    /// recovery and failover judge by the newest log which voters may still have elected a leader, so that log has to
+    /// name the old voters until a majority of them knows of the change.
+    async fn change_jointly(
+        &self,
+        target: &BTreeSet<VoterId>,
+        basis: &mut ExpectedMembership,
+        deadline: Instant,
+    ) -> Result<(), ChangeError> {
+        let seen = loop {
+            let seen = self.raft.metrics().borrow_watched().membership_config.clone();
+            if *seen.log_id() == basis.membership {
+                break seen;
+            }
+            if *seen.log_id() > basis.membership || Instant::now() >= deadline {
+                return Err(ChangeError::Moved);
+            }
+            // The metrics do not show the previous step yet.
+            tokio::time::sleep(CATCH_UP_CHECK).await;
+        };
+        let old = seen.membership().get_joint_config().last().cloned().unwrap_or_default();
+        let nodes: Members = seen.membership().nodes().map(|(voter, node)| (*voter, node.clone())).collect();
+        let joint = Membership::new(vec![old, target.clone()], nodes);
+        let joint = joint.map_err(|error| invalid("voters", error, "members of the quorum"))?;
+        self.write_step(Step::Joint(joint), basis, deadline).await?;
+        self.change(ChangeMembers::ReplaceAllVoters(target.clone()), false, basis, deadline).await
+    }
+
     /// Completes a joint change. Returns the log id of the entry that completed it.
     async fn finish_joint(&self, deadline: Instant) -> Result<Option<LogId>, ChangeError> {
         let mut basis = self.basis()?;
@@ -237,13 +270,28 @@ impl Quorum {
         basis: &mut ExpectedMembership,
         deadline: Instant,
     ) -> Result<(), ChangeError> {
+        self.write_step(Step::Edit { members, retain }, basis, deadline).await
+    }
+
+    async fn write_step(
+        &self,
+        step: Step,
+        basis: &mut ExpectedMembership,
+        deadline: Instant,
+    ) -> Result<(), ChangeError> {
         let changing = async {
             loop {
                 let on = [
                     Precondition::CommittedLeaderId { committed_leader_id: CommittedLeaderId::new(basis.term) },
                     Precondition::LastMembershipLogId { last_membership_log_id: basis.membership },
                 ];
-                match self.raft.change_membership_if(members.clone(), retain, on).await {
+                let written = match &step {
+                    Step::Edit { members, retain } => {
+                        self.raft.change_membership_if(members.clone(), *retain, on).await
+                    }
+                    Step::Joint(joint) => self.raft.append_membership(joint.clone(), EntryPayload::Blank, on).await,
+                };
+                match written {
                     // A new leader writes no membership until an entry of its own term is committed.
                     Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                         ChangeMembershipError::UncommittedLeaderLog(_),

@@ -6,6 +6,7 @@ use super::cluster::{ALL, Cluster, SOON, others, spec};
 use openraft::ChangeMembers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Attempts to interrupt a change at the right moment: on a busy machine a leader may lose its leadership before.
 const CLUSTERS_MAX: u32 = 20;
@@ -78,6 +79,22 @@ async fn a_switch_that_others_completed_is_reported_as_done() {
     assert_eq!(done, Ok(()), "the membership is the wanted one");
     let moved = quorum.switch(voters(None).collect(), &mut { stale }, deadline).await;
     assert!(matches!(moved, Err(ChangeError::Unknown(_))), "the membership has changed since: {moved:?}");
+}
+
+#[tokio::test]
+async fn a_log_names_the_old_voters_until_they_know_of_a_change() {
+    let cluster = Cluster::start(3).await;
+    cluster.set(&ALL, 1000).await;
+    let (leader, _) = cluster.leader().await;
+    let quorum = cluster.node(leader);
+    cluster.stall_entries(leader);
+    // Every majority of the two overlaps every majority of the three.
+    let gone = spec(others(leader)[0]).voter;
+    let remove = VoterChange { remove: vec![gone], force: true, ..VoterChange::default() };
+    let outcome = quorum.change_voters(remove, Duration::from_secs(1)).await;
+    assert!(matches!(outcome, Err(ChangeError::Unknown(_))), "{outcome:?}");
+    let survivor = quorum.survivor().await.expect("its log is sound");
+    assert_eq!(survivor.voter_sets.iter().map(Vec::len).collect::<Vec<_>>(), [3, 2]);
 }
 
 #[tokio::test]
