@@ -101,7 +101,8 @@ impl Workspace {
     }
 
     fn add_locked(&self, package: &str, found: &mut BTreeSet<String>) {
-        if !found.insert(package.to_owned()) {
+        // The lock file covers all targets, and `js-sys` is built only for WebAssembly.
+        if package == "js-sys" || !found.insert(package.to_owned()) {
             return;
         }
         let versions = self.lock.get("package").and_then(Value::as_array).into_iter().flatten();
