@@ -15,6 +15,7 @@ import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
+import pidfd
 import transaction
 from sandbox import ADDRESSES, STORE_ADDRESS, folder, on_machine
 
@@ -54,7 +55,7 @@ def check_unit(unit: str) -> None:
 def running(machine: str) -> int | None:
     """A descriptor of the machine's node, if that runs."""
     try:
-        process = os.pidfd_open(int(unit_file(machine, "pid").read_text()))
+        process = pidfd.of_process(int(unit_file(machine, "pid").read_text()))
     except (FileNotFoundError, ProcessLookupError):
         return None
     return None if select.select([process], [], [], 0)[0] else process
@@ -63,7 +64,7 @@ def running(machine: str) -> int | None:
 def stop(machines: list[str], how: signal.Signals) -> None:
     processes = [process for machine in machines if (process := running(machine)) is not None]
     for process in processes:
-        signal.pidfd_send_signal(process, how)
+        pidfd.send_signal(process, how)
     for process in processes:
         select.select([process], [], [])
 
