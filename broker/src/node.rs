@@ -72,7 +72,7 @@ use broker_membership::handles::Handles;
 use broker_membership::history::History;
 use broker_membership::lifecycle::rejoining::Rejoining;
 use broker_membership::lifecycle::state::Phase;
-use broker_membership::lifecycle::task::{LifecycleParts, Registrant};
+use broker_membership::lifecycle::task::{HistoryPoint, LifecycleParts, Registrant};
 use broker_membership::succession::{Announced, Succession};
 use broker_requests::SchemaIds;
 use broker_requests::admin::Admin;
@@ -280,7 +280,7 @@ impl Broker {
         render: Render,
         halt: Halt,
     ) -> Result<RunningBroker, StartError> {
-        let OpenedStorage { data, registry, recovered, restart_state, disk, checkpoints, announced } =
+        let OpenedStorage { data, registry, recovered, restart_state, disk, checkpoints, announced, metadata } =
             OpenedStorage::open(&config, storage.clone())?;
         let (cluster_id, registered) = (data.identity().cluster_id, watch::Sender::new(None));
         let certificates = Certificates::load(&config, cluster_id)?;
@@ -295,7 +295,9 @@ impl Broker {
         let (reporter, health) = tonic_health::server::health_reporter();
         let data_service = data_service(&config, &handles, cluster_id, ProducerIds::new(registered.subscribe()));
         let recovery = recovery(&config, &handles, &data, announced);
-        workers.push(metadata_copy::start(&handles, data.clone(), recovery.lease_ms)?);
+        let stored = metadata.as_ref().map(|copy| HistoryPoint::of(&copy.image));
+        let copy = (data.clone(), metadata);
+        workers.push(metadata_copy::start(&handles, copy, recovery.lease_ms, registered.subscribe())?);
         let (audit, audit_threads) = audit::start(&config, &handles, &data_service, certificates.dialer())?;
         let logins = logins(&config, &handles, &data, audit);
         let (kafka, coordinators) =
@@ -308,7 +310,7 @@ impl Broker {
         let listeners = listeners((&config, &certificates), sockets, &handles, data_service, recovery, health, layers);
         workers.extend(start_shards(shards, listeners, (config.node_id, certificates.dialer()), &handles)?);
         let parts = LifecycleParts {
-            registrant: registrant(&config, &data, &addresses, &clients_at),
+            registrant: registrant(&config, &data, &addresses, &clients_at, stored),
             timers: Timers::from_rtt(config.max_inter_dc_rtt_ms),
             handles: handles.clone(),
             data: data.clone(),
@@ -442,7 +444,13 @@ fn shard_parts(
     parts
 }
 
-fn registrant(config: &Config, data: &DataDir, addresses: &Addresses, clients_at: &[SocketAddr]) -> Registrant {
+fn registrant(
+    config: &Config,
+    data: &DataDir,
+    addresses: &Addresses,
+    clients_at: &[SocketAddr],
+    stored: Option<HistoryPoint>,
+) -> Registrant {
     let named = config.clients.iter().zip(clients_at).filter_map(|(listener, bound)| {
         let endpoint = advertised(listener.advertise.as_ref(), *bound);
         Some(NamedListener { name: listener.name.clone()?, endpoint })
@@ -455,6 +463,7 @@ fn registrant(config: &Config, data: &DataDir, addresses: &Addresses, clients_at
         listeners: named.collect(),
         locality: config.locality.to_string(),
         directory: data.identity().directory,
+        stored,
     }
 }
 

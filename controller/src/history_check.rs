@@ -2,6 +2,9 @@
 //! cannot notice. Brokers report the last batch that they applied, with its chain hash. If the active controller lacks that batch or has
 //! another one, it decides nothing more in its term. A standby may send a batch to brokers before the active controller has applied it, so
 //! a report counts only if it still contradicts the history after a read barrier.
+//!
+//! A broker that starts reports what it has on its disk, and is not registered while that contradicts the history. So it never sets its
+//! logs aside for controllers that were formatted again.
 
 use crate::feed::Feed;
 use crate::quorum::Quorum;
@@ -21,6 +24,8 @@ pub struct AppliedReport {
     pub applied: BatchNo,
     /// Chain hash after that batch. 0: not reported.
     pub chain_hash: u64,
+    /// The registration on the disk of a broker that is about to register.
+    pub previous_epoch: Option<BrokerEpoch>,
 }
 
 impl AppliedReport {
@@ -30,7 +35,20 @@ impl AppliedReport {
     }
 
     /// How the report contradicts the history here, if it does.
-    fn contradiction(&self, feed: &Feed) -> Option<String> {
+    pub(crate) fn contradiction(&self, feed: &Feed) -> Option<String> {
+        self.missing_batch(feed).or_else(|| self.missing_registration(feed))
+    }
+
+    /// This exposes a loss even if the broker has no copy of the metadata, as after an upgrade. Later incarnations are not judged,
+    /// because a recovery may have lost the registration.
+    fn missing_registration(&self, feed: &Feed) -> Option<String> {
+        let (broker, image) = (self.broker, feed.image());
+        let last = image.cluster.last_broker_epoch;
+        let epoch = self.previous_epoch.filter(|epoch| image.cluster.incarnation == 1 && *epoch > last)?;
+        Some(format!("broker {broker} has had broker epoch {epoch}, the controllers have given out {last}"))
+    }
+
+    fn missing_batch(&self, feed: &Feed) -> Option<String> {
         let (at, ours) = feed.hash_after(self.applied);
         let Self { broker, applied, chain_hash, .. } = self;
         match ours {
@@ -86,7 +104,7 @@ impl HistoryCheck {
     pub fn refusal(why: &str) -> ApiError {
         let text = format!(
             "the controllers have lost changes that were confirmed ({why}) and have stopped making decisions; \
-             `seawall quorum recover` starts them again from what the brokers know"
+             `seawall quorum recover` starts them again from what the brokers know, and needs --broker-data for those that have stopped"
         );
         ApiError::new(ErrorCode::RefusedBySafetyRule, text)
     }
@@ -109,6 +127,7 @@ mod tests {
             epoch: None,
             applied: BatchNo(applied),
             chain_hash,
+            previous_epoch: None,
         };
         assert_eq!(report(5, 105).contradiction(&feed), None);
         assert!(report(5, 105).confirms(&feed) && report(3, 103).confirms(&feed));
@@ -120,5 +139,20 @@ mod tests {
         let later = MetadataImage { batch_no: BatchNo(50), chain_hash: 150, ..MetadataImage::default() };
         feed.replace(later, &[]);
         assert_eq!(report(4, 104).contradiction(&feed), None, "that hash is not known here");
+    }
+
+    #[test]
+    fn a_registration_that_was_never_given_out_contradicts_the_first_incarnation() {
+        let contradiction = |incarnation, previous| {
+            let (feed, mut image) = (Feed::default(), MetadataImage::default());
+            (image.cluster.incarnation, image.cluster.last_broker_epoch) = (incarnation, BrokerEpoch(3));
+            feed.replace(image, &[]);
+            let (broker, previous_epoch) = (BrokerId(1), Some(BrokerEpoch(previous)));
+            AppliedReport { broker, epoch: None, applied: BatchNo(0), chain_hash: 0, previous_epoch }
+                .contradiction(&feed)
+        };
+        assert_eq!(contradiction(1, 3), None);
+        assert!(contradiction(1, 4).is_some_and(|why| why.contains("broker epoch 4")));
+        assert_eq!(contradiction(protocol::metadata::recovery::next_incarnation(1, 7), 4), None);
     }
 }

@@ -1,16 +1,18 @@
-//! Keeps the newest metadata in the data directory, for `seawall quorum recover`. The broker itself never serves from it.
+//! Keeps the newest metadata in the data directory, for `seawall quorum recover` and to notice controllers that have lost changes. The
+//! broker itself never serves from it.
 //!
-//! Invariant: older metadata never replaces the copy. If the controllers have gone back, the copy stays under another name.
+//! Invariant: only metadata that continues the copy, or begins a new incarnation, replaces it. The controllers check the former when they
+//! register this broker. If they have registered it although they have gone back, as release 0.3 can, the copy stays under another name.
 
 use log::data_dir::DataDir;
-use protocol::ids::{BatchNo, BrokerId, LinkId, Millis};
+use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LinkId, Millis};
 use protocol::metadata::broker_copy::{BrokerCopy, FILE_NAME};
-use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::timeout;
 use transport::clock;
 use transport::machine::{SpawnError, Worker};
@@ -39,13 +41,18 @@ struct CopyFile {
     links: BTreeSet<LinkId>,
 }
 
-/// The thread writes a last copy at `handles.stop`, and ends.
-pub(super) fn start(handles: &Handles, data: Arc<DataDir>, lease_ms: Millis) -> Result<Worker, SpawnError> {
+/// `stored` is what [`load`] has returned. The thread writes a last copy at `handles.stop`, and ends.
+pub(super) fn start(
+    handles: &Handles,
+    (data, stored): (Arc<DataDir>, Option<BrokerCopy>),
+    lease_ms: Millis,
+    registered: watch::Receiver<Option<BrokerEpoch>>,
+) -> Result<Worker, SpawnError> {
     let (images, lease, stop) = (handles.images.clone(), handles.lease.clone(), handles.stop.clone());
     let (stored_links, mut applied) = (handles.stored_links.clone(), images.subscribe());
+    let (broker, mut file) = (BrokerId(data.identity().node_id), CopyFile::new(data, stored.as_ref()));
     let running = async move {
-        let (broker, mut complete_at_ms) = (BrokerId(data.identity().node_id), None);
-        let mut file = CopyFile::open(data);
+        let mut complete_at_ms = None;
         loop {
             let is_last = stop.is_cancelled();
             // The lease is read first, so the image is at least as new as it says.
@@ -53,7 +60,8 @@ pub(super) fn start(handles: &Handles, data: Arc<DataDir>, lease_ms: Millis) -> 
             let confirmed = complete_ms_ago(lease.now(), lease_ms).map(|ago| wall_ms.saturating_sub(ago));
             complete_at_ms = confirmed.or(complete_at_ms);
             let copy = BrokerCopy { broker, complete_at_ms, image: MetadataImage::clone(&images.load()) };
-            let pause_ms = match file.update(&copy) {
+            let is_registered = registered.borrow().is_some();
+            let pause_ms = match file.update(&copy, is_registered) {
                 Ok(bytes) => (bytes * 1_000 / METADATA_COPY_BYTES_PER_SECOND).max(METADATA_COPY_PAUSE_MS),
                 Err(error) => {
                     tracing::warn!(%error, "the copy of the metadata on disk cannot be brought up to date");
@@ -79,19 +87,19 @@ fn read(data: &DataDir, name: &str) -> io::Result<BrokerCopy> {
     BrokerCopy::decode(&file.read_new(0, file.len()? as usize)?).map_err(io::Error::other)
 }
 
-/// Whether the cluster had this feature when the copy was written. False without a readable copy, as after an upgrade.
-pub(super) fn allows(data: &DataDir, feature: Feature) -> bool {
-    read(data, FILE_NAME).is_ok_and(|copy| copy.image.cluster.allows(feature))
+/// The copy that an earlier process has left. None if there is no readable one, as after an upgrade.
+pub(super) fn load(data: &DataDir) -> Option<BrokerCopy> {
+    let copy = read(data, FILE_NAME);
+    if let Some(error) = copy.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+        tracing::warn!(%error, "the copy of the metadata on disk cannot be read, and is going to be replaced");
+    }
+    copy.ok()
 }
 
 impl CopyFile {
-    fn open(data: Arc<DataDir>) -> Self {
-        let copy = read(&data, FILE_NAME);
-        let links = copy.as_ref().map(|copy| links_of(&copy.image)).unwrap_or_default();
+    fn new(data: Arc<DataDir>, copy: Option<&BrokerCopy>) -> Self {
+        let links = copy.map(|copy| links_of(&copy.image)).unwrap_or_default();
         let stored = copy.map(|copy| (position(&copy.image), copy.complete_at_ms.is_some()));
-        if let Some(error) = stored.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-            tracing::warn!(%error, "the copy of the metadata on disk cannot be read, and is going to be replaced");
-        }
         Self { data, stored: stored.unwrap_or_default(), links }
     }
 
@@ -101,7 +109,11 @@ impl CopyFile {
     }
 
     /// Returns how many bytes it has written.
-    fn update(&mut self, copy: &BrokerCopy) -> io::Result<u64> {
+    fn update(&mut self, copy: &BrokerCopy, is_registered: bool) -> io::Result<u64> {
+        let ((stored_incarnation, _), _) = self.stored;
+        if !is_registered && copy.image.cluster.incarnation == stored_incarnation {
+            return Ok(0);
+        }
         let (storage, root) = (self.data.storage(), self.data.root());
         let new = (position(&copy.image), copy.complete_at_ms.is_some());
         // Until the broker has had a lease, an older image may only be that of a controller which lags.
@@ -150,13 +162,15 @@ mod tests {
         DataDir::format(&storage, root, &Identity { cluster_id: id, node_id, role, directory: id }).unwrap();
         let data = Arc::new(DataDir::open(storage, root, &Expected { cluster_id: None, node_id, role }).unwrap());
         let image = applied(&MetadataImage::default(), &FactGen::history(5, 20)).0;
-        let start_with = |batch_no: u64, complete_at_ms| {
+        let start_with = |batch_no: u64, complete_at_ms: Option<u64>| {
             let mut copy = BrokerCopy { broker: BrokerId(1), complete_at_ms, image: image.clone() };
             copy.image.batch_no = BatchNo(batch_no);
-            CopyFile::open(data.clone()).update(&copy).unwrap();
+            CopyFile::new(data.clone(), load(&data).as_ref()).update(&copy, complete_at_ms.is_some()).unwrap();
             read(&data, FILE_NAME).unwrap().image.batch_no.0
         };
-        assert_eq!([start_with(90, Some(1)), start_with(30, None), start_with(30, Some(2))], [90, 90, 30]);
+        assert_eq!([start_with(90, Some(1)), start_with(30, None)], [90, 90]);
+        assert_eq!(start_with(120, None), 90, "until the broker is registered, a longer history may be another one");
+        assert_eq!(start_with(30, Some(2)), 30);
         let kept = read(&data, &format!("metadata-{}-90", image.cluster.incarnation)).unwrap();
         assert_eq!(kept.image.batch_no, BatchNo(90));
     }

@@ -8,6 +8,7 @@ use log::storage::Storage;
 use log::storage::reserve::{Reserve, ReservedStorage};
 use log::{JournalConfig, LogError, SparesConfig};
 use protocol::ids::TopicPartition;
+use protocol::metadata::broker_copy::BrokerCopy;
 use protocol::metadata::features::Feature;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ pub(super) struct OpenedStorage {
     pub(super) disk: Arc<DiskRoom>,
     pub(super) checkpoints: Box<dyn Checkpoints>,
     pub(super) announced: Announced,
+    pub(super) metadata: Option<BrokerCopy>,
 }
 
 impl OpenedStorage {
@@ -51,8 +53,10 @@ impl OpenedStorage {
         let mut registry = Registry::open(data.storage(), &data.registry_dir())?;
         let threads = if transport::machine::simulated().is_some() { 1 } else { RECOVERY_THREADS };
         let mut recovered = recover_keeping(&data, &mut registry, &*checkpoints, threads)?;
+        let metadata = metadata_copy::load(&data);
+        let can_release = metadata.as_ref().is_some_and(|copy| copy.image.cluster.allows(Feature::DamagedReplicas));
         // If no repair came, a proved replica that the controllers cannot release would have to stop the broker.
-        if recovered.waits_for_repair() && !metadata_copy::allows(&data, Feature::DamagedReplicas) {
+        if recovered.waits_for_repair() && !can_release {
             recovered.set_aside_waiting(&data, &mut registry)?;
         }
         restart_state.found = recovered.found;
@@ -71,6 +75,7 @@ impl OpenedStorage {
             disk: DiskRoom::new(reserve),
             checkpoints,
             announced,
+            metadata,
         })
     }
 }

@@ -3,8 +3,8 @@
 use crate::operator::add_controller;
 use crate::program;
 use client::{Producer, ProducerConfig, ProducerRecord, TransactionError};
-use deploy::dev::layout::NodeName;
-use integration_tests::kit::{Options, TestCluster, eventually, runtime, stderr, stdout};
+use deploy::dev::layout::{NodeName, Role};
+use integration_tests::kit::{Options, TestCluster, eventually, runtime, sh, stderr, stdout};
 use protocol::metadata::broker_copy::{BrokerCopy, FILE_NAME};
 use serde_json::Value;
 use std::process::Output;
@@ -17,6 +17,17 @@ fn parsed(output: &Output) -> Value {
 fn recover(cluster: &TestCluster, controller: NodeName) -> Output {
     let config = cluster.config_file(controller);
     cluster.cli(&["quorum", "recover", "--execute", "--config", &config, "--yes", "-o", "json"])
+}
+
+/// Waits until every broker has this topic in its copy of the metadata, which trails the broker.
+fn await_copies(cluster: &TestCluster, topic: &str) {
+    for broker in cluster.of_role(Role::Broker) {
+        eventually("the topic is in the copy on disk", || {
+            let bytes = std::fs::read(cluster.data_dir(broker).join(FILE_NAME)).map_err(|error| error.to_string())?;
+            let image = BrokerCopy::decode(&bytes).expect("a copy is replaced in one step").image;
+            image.topics.by_name(topic).map(drop).ok_or_else(|| format!("it is at {:?}", image.batch_no))
+        });
+    }
 }
 
 async fn commit_one(producer: &mut Producer) -> Result<(), TransactionError> {
@@ -138,13 +149,7 @@ fn a_cluster_whose_controllers_have_all_lost_their_disks_is_rebuilt_from_its_sto
     let (controllers, brokers) = ([1, 2, 3].map(NodeName::controller), [1, 2, 3].map(NodeName::broker));
     cluster.run("topic create events --partitions 3 --replicas 3");
     cluster.produce("events", 0..1_000);
-    for broker in brokers {
-        eventually("the topic is in the copy on disk, which trails the broker", || {
-            let bytes = std::fs::read(cluster.data_dir(broker).join(FILE_NAME)).map_err(|error| error.to_string())?;
-            let image = BrokerCopy::decode(&bytes).expect("a copy is replaced in one step").image;
-            image.topics.by_name("events").map(drop).ok_or_else(|| format!("it is at {:?}", image.batch_no))
-        });
-    }
+    await_copies(&cluster, "events");
     // Its log and its copy of the metadata fall behind.
     cluster.kill(brokers[0]);
     cluster.produce("events", 1_000..2_000);
@@ -165,4 +170,65 @@ fn a_cluster_whose_controllers_have_all_lost_their_disks_is_rebuilt_from_its_sto
     cluster.await_in_sync(3);
     cluster.produce("events", 2_000..2_100);
     assert_eq!(cluster.consume("events"), (0..2_100).collect());
+}
+
+/// Starts all nodes of a cluster whose controllers lack the topic `events`, and recovers it as the brokers advise.
+fn recover_from_brokers_that_refuse_to_join(cluster: &TestCluster) {
+    let (controllers, brokers) = (cluster.of_role(Role::Controller), cluster.of_role(Role::Broker));
+    cluster.spawn(&cluster.names());
+    for &broker in &brokers {
+        cluster.wait_stopped(broker);
+        let advises_recovery = cluster.log_text(broker).contains("--broker-data in `seawall quorum recover`");
+        assert!(advises_recovery, "{}", cluster.log_tail(broker));
+    }
+    let addresses = cluster.controllers().join(",");
+    let health = cluster.cli(&["cluster", "health", "--bootstrap", &addresses]);
+    assert!(!health.status.success() && stdout(&health).starts_with("BROKEN"), "{health:?}");
+
+    cluster.kill_together(&controllers);
+    cluster.delete_data(controllers[0]);
+    let disks = brokers.iter().map(|broker| format!("--broker-data {}", cluster.data_dir(*broker).display()));
+    let (disks, config) = (disks.collect::<Vec<_>>().join(" "), cluster.config_file(controllers[0]));
+    cluster.run_soon(format!("quorum recover {disks} --execute --config {config} --yes").as_str());
+    cluster.spawn(&[&controllers[..1], &brokers[..]].concat());
+    cluster.await_in_sync(3);
+    cluster.produce("events", 100..200);
+    assert_eq!(cluster.consume_all("events").len(), 200);
+    assert_eq!(cluster.consume("events"), (0..200).collect());
+}
+
+/// Fills the topic `events`, and kills all nodes.
+fn write_events_and_crash(cluster: &TestCluster) {
+    cluster.run("topic create events --partitions 3 --replicas 3");
+    cluster.produce("events", 0..100);
+    await_copies(cluster, "events");
+    cluster.kill_all();
+}
+
+#[test]
+fn brokers_that_start_do_not_join_controllers_that_were_formatted_again() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    write_events_and_crash(&cluster);
+    for lost in cluster.of_role(Role::Controller) {
+        cluster.delete_data(lost);
+        cluster.format(lost, &[]);
+    }
+    recover_from_brokers_that_refuse_to_join(&cluster);
+}
+
+/// The brokers have not registered since the copy was made, so only their metadata exposes it.
+#[test]
+fn brokers_that_start_do_not_join_a_controller_on_an_old_copy_of_its_disk() {
+    let cluster = TestCluster::start(program(), &Options { controllers: 1, ..Options::default() });
+    let controller = NodeName::controller(1);
+    let (disk, copy) = (cluster.data_dir(controller), cluster.folder().join("old-copy"));
+    cluster.await_in_sync(3);
+    cluster.kill(controller);
+    sh("cp", &["-a", &disk.to_string_lossy(), &copy.to_string_lossy()]).expect("the test's own folder");
+    cluster.start_nodes(&[controller]);
+    cluster.await_in_sync(3);
+    write_events_and_crash(&cluster);
+    cluster.delete_data(controller);
+    std::fs::rename(copy, disk).expect("the test's own folder");
+    recover_from_brokers_that_refuse_to_join(&cluster);
 }

@@ -3,7 +3,8 @@
 use log::data_dir::DataDir;
 use log::resource_usage::ResourceUsage;
 use protocol::error::ApiError;
-use protocol::ids::{BrokerEpoch, BrokerId};
+use protocol::ids::{BatchNo, BrokerEpoch, BrokerId};
+use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Endpoint, NamedListener};
 use protocol::rpc::pb::lifecycle::v1 as wire;
 use protocol::timers::Timers;
@@ -40,6 +41,31 @@ pub struct Registrant {
     /// `region/dc/rack`
     pub locality: String,
     pub directory: Uuid,
+    /// The metadata that an earlier process has left on this disk.
+    pub stored: Option<HistoryPoint>,
+}
+
+/// The last batch of an image. Its chain hash stands for all batches up to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HistoryPoint {
+    incarnation: u64,
+    pub(super) batch_no: BatchNo,
+    pub(super) chain_hash: u64,
+}
+
+impl HistoryPoint {
+    pub fn of(image: &MetadataImage) -> Self {
+        Self { incarnation: image.cluster.incarnation, batch_no: image.batch_no, chain_hash: image.chain_hash }
+    }
+}
+
+impl Registrant {
+    /// The batch that the controllers must have if this broker is to join them. `image` has come from them, so only the disk can show
+    /// that they have lost changes. A new incarnation is allowed to lack some.
+    pub(super) fn known_history(&self, image: &MetadataImage) -> HistoryPoint {
+        let current = HistoryPoint::of(image);
+        self.stored.filter(|stored| stored.incarnation == current.incarnation).unwrap_or(current)
+    }
 }
 
 pub struct LifecycleParts {

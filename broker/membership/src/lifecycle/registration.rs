@@ -74,6 +74,7 @@ fn request(
 ) -> (wire::RegisterRequest, BrokerEpoch) {
     let seen = image.brokers.view(who.me);
     let claimed = restart_state.claim(seen.last_unfenced);
+    let known = who.known_history(image);
     let request = wire::RegisterRequest {
         cluster: Some(cluster),
         broker_id: who.me.0,
@@ -89,8 +90,8 @@ fn request(
         clean_shutdown: restart_state.is_clean(claimed),
         seen_broker_epoch: seen.registered.map_or(0, |e| e.0),
         seen_last_unfenced_epoch: seen.last_unfenced.map_or(0, |e| e.0),
-        applied_batch_no: image.batch_no.0,
-        applied_chain_hash: image.chain_hash,
+        applied_batch_no: known.batch_no.0,
+        applied_chain_hash: known.chain_hash,
         ..Default::default()
     };
     (request, claimed)
@@ -177,26 +178,50 @@ pub(super) async fn store_epoch(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lifecycle::parts::HistoryPoint;
     use protocol::ids::BrokerId;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{BrokerRef, Endpoint, Fact};
     use uuid::Uuid;
 
-    /// Brokers 1 and 2 of the image were unfenced under epochs 1 and 2.
-    #[test]
-    fn a_registration_refused_as_stale_is_made_anew_from_what_the_image_shows_by_then() {
+    fn registrant(me: BrokerId, stored: Option<HistoryPoint>) -> Registrant {
         let endpoint = Endpoint { host: "h".into(), port: 1 };
-        let (me, nobody) = (BrokerId(2), Uuid::nil());
-        let locality = "eu/a/1".to_owned();
-        let who = Registrant {
+        Registrant {
             me,
-            process_id: nobody,
+            process_id: Uuid::nil(),
             internal: endpoint.clone(),
             client: endpoint,
             listeners: Vec::new(),
-            locality,
-            directory: nobody,
+            locality: "eu/a/1".to_owned(),
+            directory: Uuid::nil(),
+            stored,
+        }
+    }
+
+    #[test]
+    fn a_registration_names_the_batch_on_disk_unless_a_recovery_has_followed() {
+        let at = |incarnation, batch_no| {
+            let mut image =
+                MetadataImage { batch_no: BatchNo(batch_no), chain_hash: 100 + batch_no, ..Default::default() };
+            image.cluster.incarnation = incarnation;
+            image
         };
+        let named = |stored: Option<MetadataImage>, image: MetadataImage| {
+            let who = registrant(BrokerId(1), stored.as_ref().map(HistoryPoint::of));
+            let (request, _) = request(&who, &RestartState::default(), &image, ClusterRef::default());
+            (request.applied_batch_no, request.applied_chain_hash)
+        };
+        assert_eq!(named(Some(at(1, 50)), at(1, 2)), (50, 150));
+        assert_eq!(named(Some(at(1, 50)), at(1, 70)), (50, 150), "a longer history may be another one");
+        assert_eq!(named(Some(at(1, 50)), at(protocol::metadata::recovery::next_incarnation(1, 7), 70)), (70, 170));
+        assert_eq!(named(None, at(1, 2)), (2, 102));
+    }
+
+    /// Brokers 1 and 2 of the image were unfenced under epochs 1 and 2.
+    #[test]
+    fn a_registration_refused_as_stale_is_made_anew_from_what_the_image_shows_by_then() {
+        let me = BrokerId(2);
+        let who = registrant(me, None);
         // The process before this one was registered and stored epoch 3. Only the image says whether it was unfenced.
         let restart_state = RestartState { epoch: 3, earlier: Some(2), clean: Some(3), ..RestartState::default() };
         let made = |image: &MetadataImage| {

@@ -92,6 +92,12 @@ pub enum FatalReason {
     /// The cluster refuses this process, and trying again would not help.
     #[error("the cluster refuses this broker: {0}")]
     Refused(ErrorCode),
+    /// The controllers lack changes that a broker has applied.
+    #[error(
+        "the controllers have lost confirmed changes, as when they were formatted again or run on old copies of their disks. \
+         This broker has not joined them: keep its data directory, and name it with --broker-data in `seawall quorum recover`"
+    )]
+    LostChanges,
 }
 
 /// What to do.
@@ -270,6 +276,9 @@ impl Lifecycle {
     fn on_register_failed(&mut self, code: ErrorCode, now: Millis, effects: &mut Vec<Effect>) {
         if self.epoch.is_some() {
             return;
+        }
+        if code == ErrorCode::RefusedBySafetyRule {
+            return self.fatal(FatalReason::LostChanges, effects);
         }
         // The process with the other disk may be dead already, so its session gets time to end.
         let session_ends = match code {

@@ -16,7 +16,7 @@ use transport::clock;
 use super::heartbeat_streams::HeartbeatStreams;
 use super::loads::LoadReports;
 use super::parts::Event;
-pub use super::parts::{LifecycleParts, Registrant};
+pub use super::parts::{HistoryPoint, LifecycleParts, Registrant};
 use super::registration::{register, send_proof, store_epoch};
 use super::state::{Effect, FatalReason, Heartbeat, HeartbeatAnswer, ImageSummary, Input, Lifecycle};
 use crate::{limits, metrics};
@@ -187,7 +187,7 @@ impl LifecycleTask {
             Effect::Fatal(reason) => {
                 let fatal = match reason {
                     FatalReason::Replaced { .. } => Fatal::Replaced,
-                    FatalReason::Refused(_) => Fatal::Metadata,
+                    FatalReason::Refused(_) | FatalReason::LostChanges => Fatal::Metadata,
                 };
                 self.parts.handles.lease.set(Lease::NONE);
                 self.parts.halt.halt(&fatal(reason.to_string()));

@@ -188,25 +188,23 @@ async fn a_leader_uses_the_smallest_round_trip_setting_of_the_members() {
     assert_eq!(quorum.timers_to_lead(), timers(), "never more than its own");
 }
 
+fn report_of(applied: BatchNo, chain_hash: u64) -> AppliedReport {
+    AppliedReport { broker: BrokerId(1), epoch: None, applied, chain_hash, previous_epoch: None }
+}
+
 #[tokio::test]
 async fn a_controller_that_lacks_what_a_broker_has_applied_decides_nothing_more_in_its_term() {
     let cluster = Cluster::start(3).await;
     let deciders = deciders(&cluster);
     let (active, _) = register_among(&deciders, &ALL, 1).await;
     let image = cluster.node(active).committed();
-    let broker = BrokerId(1);
     // A batch that it has, or a broker that reports no hash, proves no loss.
-    deciders[&active].check_history(AppliedReport {
-        broker,
-        epoch: None,
-        applied: image.batch_no,
-        chain_hash: image.chain_hash,
-    });
-    deciders[&active].check_history(AppliedReport { broker, epoch: None, applied: BatchNo(1_000), chain_hash: 0 });
+    deciders[&active].check_history(report_of(image.batch_no, image.chain_hash));
+    deciders[&active].check_history(report_of(BatchNo(1_000), 0));
     deciders[&active].ask(register(2)).await.expect("it decides");
     eventually("it is known to have everything", async || deciders[&active].complete_ago()).await;
 
-    deciders[&active].check_history(AppliedReport { broker, epoch: None, applied: BatchNo(1_000), chain_hash: 7 });
+    deciders[&active].check_history(report_of(BatchNo(1_000), 7));
     eventually("it is no longer active", async || (!deciders[&active].is_active()).then_some(())).await;
     let before = cluster.node(active).committed().batch_no;
     let refused = deciders[&active].ask(register(3)).await.expect_err("confirmed changes are missing");
@@ -230,13 +228,7 @@ async fn a_broker_that_is_ahead_for_a_moment_does_not_stop_the_controller() {
         let reporting = async {
             for _ in 0..5 {
                 let image = cluster.node(standby).committed();
-                let report = AppliedReport {
-                    broker: BrokerId(1),
-                    epoch: None,
-                    applied: image.batch_no,
-                    chain_hash: image.chain_hash,
-                };
-                deciders[&active].check_history(report);
+                deciders[&active].check_history(report_of(image.batch_no, image.chain_hash));
                 tokio::task::yield_now().await;
             }
         };

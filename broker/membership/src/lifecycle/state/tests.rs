@@ -440,6 +440,14 @@ fn registration_is_retried_where_that_can_help() {
 }
 
 #[test]
+fn a_broker_does_not_wait_for_controllers_that_have_lost_changes() {
+    let mut broker = Broker::new();
+    broker.step(Input::Recovered);
+    let effects = broker.step(Input::RegisterFailed(ErrorCode::RefusedBySafetyRule));
+    assert_eq!(effects, vec![Effect::Fatal(FatalReason::LostChanges)]);
+}
+
+#[test]
 fn a_registration_refused_as_stale_is_made_again_however_often() {
     let mut broker = Broker::new();
     broker.step(Input::Recovered);
