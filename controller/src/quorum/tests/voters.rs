@@ -87,6 +87,9 @@ async fn a_log_names_the_old_voters_until_they_know_of_a_change() {
     cluster.set(&ALL, 1000).await;
     let (leader, _) = cluster.leader().await;
     let quorum = cluster.node(leader);
+    for other in others(leader) {
+        cluster.node(other).raft.runtime_config().elect(false);
+    }
     cluster.stall_entries(leader);
     // Every majority of the two overlaps every majority of the three.
     let gone = spec(others(leader)[0]).voter;
