@@ -1,7 +1,7 @@
 //! A replica whose producers and transactions cannot be derived from its log until a damaged batch is mended.
 //!
-//! Invariant: it neither leads, follows nor rewinds, so nothing is decided, served or deleted without them. It still reports its log end,
-//! which does not depend on them: an election must not overlook its records.
+//! Invariant: it neither leads, follows nor rewinds, so nothing is decided, served or deleted without them. While nobody leads, it reports
+//! its log end, so that an election does not overlook its records. It does not if it would be elected in place of another member.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::{Replica, Role};
@@ -51,6 +51,13 @@ impl Replica {
         // A follower that leaves a smaller ISR would only lose its place in the ELR.
         let is_due = if leads { self.has_successor(view) } else { view.isr.contains(&me) && view.satisfies(&others) };
         is_due.then(|| LogEndReport { damaged: leads, ..self.own.report(view.leader_epoch) })
+    }
+
+    /// Whether it keeps its log end from an election. If it won, the other members could lose their places in the ELR, and the partition
+    /// would be offline unless it is mended. The election waits for a silent member, and is marked if it has to do without one.
+    pub(super) fn stands_back(&self, view: &PartitionView) -> bool {
+        let members = || view.isr.iter().chain(&view.elr);
+        members().any(|id| *id == self.own.id.me) && members().any(|id| *id != self.own.id.me)
     }
 
     fn has_successor(&self, view: &PartitionView) -> bool {

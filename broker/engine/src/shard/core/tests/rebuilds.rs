@@ -125,6 +125,11 @@ fn trio() -> MetadataImage {
     image
 }
 
+fn leaderless(eligible: &[u32]) -> PartitionChange {
+    let elr = Some(eligible.iter().copied().map(BrokerId).collect());
+    PartitionChange { leader: LeaderChange::Nobody, isr: Some(Vec::new()), elr, ..PartitionChange::default() }
+}
+
 /// Broker 1 has begun to wait, and the others are fenced.
 fn back_first() -> Node {
     let (mut node, mut image) = (Node::start(1, 0, WIDE), trio());
@@ -203,14 +208,26 @@ fn a_start_that_may_not_wait_sets_the_log_aside_and_no_later_start_proves_the_em
 }
 
 #[test]
-fn a_waiting_replica_refuses_requests_and_reports_its_log_end_while_nobody_leads() {
+fn the_last_member_refuses_requests_while_it_waits_and_reports_its_log_end_while_nobody_leads() {
     let mut node = back_first();
     node.core.check_leader(at(10, 0), RequestId(1), None, NOW);
     assert_eq!(node.core.io.replies, [ProduceOutcome::Refused(ErrorCode::NotLeader)]);
-    change(&mut node.core, PartitionChange { leader: LeaderChange::Nobody, ..PartitionChange::default() });
+    change(&mut node.core, leaderless(&[1]));
     node.run(STORE_RETRY_MS);
     let report = node.partition().replica().log_end_report().expect("nobody leads");
     assert_eq!((report.log_end, report.damaged), (5, false));
+}
+
+#[test]
+fn a_waiting_replica_stands_for_election_against_other_members_only_once_it_is_mended() {
+    let mut node = back_first();
+    change(&mut node.core, leaderless(&[1, 2, 3]));
+    node.run(STORE_RETRY_MS);
+    assert_eq!((node.partition().replica().log_end_report(), node.core.io.reports.len()), (None, 0));
+    node.mend(0, batch(0));
+    node.run(2 * STORE_RETRY_MS);
+    assert_eq!(node.partition().replica().log_end_report().map(|report| report.log_end), Some(5));
+    assert_eq!(node.core.io.reports, [at(10, 0)]);
 }
 
 #[test]
