@@ -5,7 +5,6 @@
 //! and report more. Leader epochs prove it only if no link or restore has touched them. Other logs get a page.
 
 use log::data_dir::DataDir;
-use log::salvage::DamagedFiles;
 use log::{Log, LogError, Provenance};
 use protocol::ids::{LeaderEpoch, TopicPartition};
 use protocol::limits::RESTORE_EPOCH_GAP_MIN;
@@ -65,8 +64,13 @@ pub(crate) fn of_log(log: &Log, at: TopicPartition, agreed: LeaderEpoch) -> Lead
 }
 
 /// Like [`of_log`], for a damaged log in `dir`.
-pub(super) fn of_damaged(data: &DataDir, dir: &Path, at: TopicPartition, agreed: LeaderEpoch) -> LeaderEpoch {
-    let provenance = DamagedFiles::open(data.storage(), dir).ok().and_then(|files| files.provenance());
+pub(super) fn of_damaged(
+    data: &DataDir,
+    dir: &Path,
+    at: TopicPartition,
+    provenance: Option<Provenance>,
+    agreed: LeaderEpoch,
+) -> LeaderEpoch {
     proven(at, log::inspect::snapshot_page(&**data.storage(), dir, PAGE), provenance, agreed)
 }
 

@@ -2,8 +2,8 @@
 //! it waits under a name that ends in `.damaged`, and one rename later makes it a reported log or an ordinary stray.
 
 use log::data_dir::{DataDir, parse_partition};
-use log::salvage::Salvage;
-use log::{LogError, StateFile};
+use log::salvage::{DamagedFiles, Salvage};
+use log::{LogError, Provenance, StateFile};
 use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -67,7 +67,9 @@ pub(crate) struct DamagedLog {
     pub(crate) at: TopicPartition,
     /// Its last records have this epoch or a later one.
     pub(crate) epoch: LeaderEpoch,
-    offsets: Range<u64>,
+    pub(crate) offsets: Range<u64>,
+    /// None if its state file cannot be read.
+    pub(crate) provenance: Option<Provenance>,
     path: PathBuf,
 }
 
@@ -99,14 +101,18 @@ pub(crate) fn list(
         let (offsets, epoch) = log::inspect::extent(&**data.storage(), &path)?;
         // A report of no records would look like none.
         let offsets = offsets.start..offsets.end.max(offsets.start.saturating_add(1));
-        found.push(DamagedLog { at, epoch: LeaderEpoch(epoch.unwrap_or(0)), offsets, path });
+        let provenance = match DamagedFiles::open(data.storage(), &path) {
+            Err(error) if error.shortage().is_some() => return Err(error),
+            files => files.ok().and_then(|files| files.provenance()),
+        };
+        found.push(DamagedLog { at, epoch: LeaderEpoch(epoch.unwrap_or(0)), offsets, provenance, path });
     }
     Ok(found)
 }
 
 impl DamagedLog {
     pub(crate) fn age(&self, data: &DataDir, agreed: LeaderEpoch) -> LeaderEpoch {
-        age::of_damaged(data, &self.path, self.at, agreed)
+        age::of_damaged(data, &self.path, self.at, self.provenance, agreed)
     }
 
     /// Call this before [`Self::settle`].

@@ -109,7 +109,11 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         let (mut waiting_logs, mut waiting_orphans) = (Vec::new(), Vec::new());
         for log in logs {
-            match self.is_missed(log.at, log.epoch, |agreed| log.age(&self.data, agreed)) {
+            let verdict = match self.has_missed_resync(&log) {
+                true => Some(true),
+                false => self.is_missed(log.at, log.epoch, |agreed| log.age(&self.data, agreed)),
+            };
+            match verdict {
                 Some(is_reported) => match log.detach_former(&self.data) {
                     Ok(orphan) => {
                         orphans.extend(orphan);
@@ -183,6 +187,12 @@ impl<Io: CoreIo> ShardCore<Io> {
             Some(_) => Some(false),
             None => (state.isr.is_empty() && state.elr.is_empty()).then_some(true),
         }
+    }
+
+    /// Whether a resync would have set records of this log aside. The log that replaces it copies the rewound one, and never gets them.
+    fn has_missed_resync(&self, log: &DamagedLog) -> bool {
+        let rewind = log.provenance.and_then(|found| self.rewind_of(log.at, found, log.offsets.clone()));
+        rewind.is_some_and(|(cut, is_reported)| is_reported && !cut.is_empty())
     }
 
     /// Like [`Self::is_missed`]. The log was kept because too few others had its records, so it waits until the next copy is in sync.

@@ -79,6 +79,32 @@ fn a_replica_that_is_moved_away_before_its_rewind_keeps_what_that_would_remove()
     }
 }
 
+/// The mirror, after its first partition was rewound to `end` while the link was in this state.
+fn rewound_while(state: LinkState, end: u64) -> MetadataImage {
+    let mut image = unrewound_mirror();
+    image.cluster.metadata_version = METADATA_VERSION_MAX;
+    let link = image.links.get(LINK).cloned().expect("it was set");
+    image.fold(&Fact::LinkSet(Link { state, step: link.step + 1, ..link.clone() }));
+    let partitions = vec![RewoundPartition { partition: 0, rewind: Rewind { number: 1, to: RewindTo::End(end) } }];
+    image.fold(&Fact::PartitionsRewound(PartitionsRewound { topic: at(10, 0).topic, partitions }));
+    image.fold(&Fact::LinkSet(Link { step: link.step + 2, ..link }));
+    image
+}
+
+#[test]
+fn a_damaged_log_that_has_missed_the_rewind_of_a_resync_is_reported() {
+    for (state, end, expected) in
+        [(LinkState::Resyncing, 0, 1), (LinkState::Resyncing, 1, 0), (LinkState::Mirroring, 0, 0)]
+    {
+        let mut core = core(&MemStorage::new());
+        write(&core, at(10, 0));
+        crate::partition::damaged_logs::set_aside(&core.data, at(10, 0)).expect("a sound disk");
+        take(&mut core, rewound_while(state, end));
+        core.run_housekeeping(NOW);
+        assert_eq!(super::recoveries::reported(&core), expected, "{state:?}, to {end}");
+    }
+}
+
 #[test]
 fn a_replica_that_is_moved_away_before_the_rewind_of_a_resync_reports_what_that_would_remove() {
     let moved = at(10, 0);
@@ -86,14 +112,7 @@ fn a_replica_that_is_moved_away_before_the_rewind_of_a_resync_reports_what_that_
         [(LinkState::Resyncing, 0, 1), (LinkState::Resyncing, 1, 0), (LinkState::Mirroring, 0, 0)]
     {
         for op in [Op::Remove(moved), Op::SetAside(moved)] {
-            let (mut core, mut image) = (core(&MemStorage::new()), unrewound_mirror());
-            image.cluster.metadata_version = METADATA_VERSION_MAX;
-            let link = image.links.get(LINK).cloned().expect("it was set");
-            image.fold(&Fact::LinkSet(Link { state, step: link.step + 1, ..link.clone() }));
-            let partitions =
-                vec![RewoundPartition { partition: 0, rewind: Rewind { number: 1, to: RewindTo::End(end) } }];
-            image.fold(&Fact::PartitionsRewound(PartitionsRewound { topic: moved.topic, partitions }));
-            image.fold(&Fact::LinkSet(Link { step: link.step + 2, ..link }));
+            let (mut core, image) = (core(&MemStorage::new()), rewound_while(state, end));
             super::recoveries::find(&mut core, moved);
             take(&mut core, image);
             core.carry_out(op, EPOCH, NOW).expect("a sound disk");
