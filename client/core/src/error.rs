@@ -63,13 +63,22 @@ pub enum Error {
     OffsetOutOfRange { topic: String, partition: u32, offset: u64, log_start: u64, high_watermark: Option<u64> },
     /// Records that this consumer has read are no longer in the log, because of an unclean election (KIP-320). Seek to continue.
     ///
-    /// It is also returned, without `diverged_at`, if the consumer has fetched nothing yet, and a new leader cannot prove that it has
-    /// the same records before the starting point as the first one.
+    /// If the consumer has fetched nothing yet, it is the records before its starting point that are gone, and `diverged_at` may be
+    /// missing.
     #[error(
         "{topic}/{partition}: records read before offset {offset} are no longer in the log{}; seek to continue",
-        diverged_at.map_or(", or a new leader cannot prove that they are".to_owned(), |at| format!(", which differs from offset {at} on"))
+        diverged_at.map_or(String::new(), |at| format!(", which differs from offset {at} on"))
     )]
     LogTruncated { topic: String, partition: u32, offset: u64, diverged_at: Option<u64> },
+    /// The leader has changed before the first batch, and has records before the starting point that cannot be compared with those of
+    /// the first leader. No loss is known. Seek to `offset` to continue, or further back to read those records too.
+    ///
+    /// A consumer that has started at [`Start::Earliest`](crate::Start::Earliest), or at the first record of a time, looks that up
+    /// again instead.
+    #[error(
+        "{topic}/{partition}: a new leader has records before offset {offset} that cannot be compared with the former leader's; seek to that offset to continue, or further back to read them"
+    )]
+    StartUnverified { topic: String, partition: u32, offset: u64 },
     /// The topic was deleted, and a new one has its name. Offsets of the old topic mean nothing in the new one. Seek to read it.
     #[error(
         "{topic}/{partition}: the topic was deleted and created again (read so far: {was} up to offset {offset}, now: {is}); seek to read the new one"

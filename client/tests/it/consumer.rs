@@ -1,6 +1,6 @@
 //! Tests of `Consumer`.
 
-use crate::fake::{CutOff, Fake, eventually};
+use crate::fake::{CutOff, Fake, Watched, eventually};
 use crate::slow::slow_link;
 use client::{Compression, Consumer, ConsumerConfig, ConsumerRecord, Error, OffsetReset, Offsets, Start};
 use futures_util::StreamExt;
@@ -189,8 +189,8 @@ async fn a_consumer_that_waits_at_the_end_notices_a_truncation_before_its_first_
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_at_a_log_start_without_an_epoch_notices_older_records_before_it() {
+/// A consumer that has started at offset 50, where the first leader's log was empty. The next leader has offsets 0 to 99.
+async fn after_an_election_with_older_records(start: Start) -> (Watched, Consumer) {
     let fake = Fake::start(2).await;
     fill(&fake, 1, 100);
     // Only the second broker has these, from an epoch before the first one's.
@@ -199,13 +199,30 @@ async fn a_consumer_at_a_log_start_without_an_epoch_notices_older_records_before
         std::mem::take(&mut p.batches)
     });
     fake.lead("t", 0, 1);
-    let mut consumer = Consumer::new(config(&fake));
-    consumer.assign("t", None, Start::Earliest).await.unwrap();
+    let consumer = Consumer::new(config(&fake));
+    consumer.assign("t", None, start).await.unwrap();
     eventually(|| consumer.reached("t", 0).is_some()).await;
+    assert_eq!(consumer.position("t", 0), Some(50));
     fake.with("t", 0, |p| (p.leader, p.epoch, p.log_start, p.batches) = (2, 3, 0, stale));
     fake.world.lock().batch_no += 1;
+    (fake, consumer)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_at_a_log_start_without_an_epoch_reads_the_older_records_of_the_next_leader() {
+    let (_fake, mut consumer) = after_an_election_with_older_records(Start::Earliest).await;
+    for offset in 0..100 {
+        assert_eq!(next(&mut consumer).await.offset, offset);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_at_the_end_of_a_log_without_an_epoch_is_told_of_older_records_before_it() {
+    let (_fake, mut consumer) = after_an_election_with_older_records(Start::Latest).await;
     let error = next_error(&mut consumer).await;
-    assert!(matches!(error, Error::LogTruncated { offset: 50, diverged_at: None, .. }), "{error}");
+    assert!(matches!(error, Error::StartUnverified { offset: 50, .. }), "{error}");
+    consumer.seek("t", 0, Start::Offset(50));
+    assert_eq!(next(&mut consumer).await.offset, 50);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,11 @@
 //!
 //! The first fetch from a named offset *looks back*: it begins one record earlier, so that the answer which confirms the position
 //! also has its epoch. If a position is confirmed without an epoch, that is looked up at the same leader. Should another one take over
-//! first, only a record of the first leader's own epoch proves that their logs agree. Anything else counts as a loss.
+//! first, only a record of the first leader's own epoch proves that their logs agree, and one of a later epoch that they differ.
+//!
+//! If neither is proven, a starting point that is the earliest record, or the first of a time, is looked up again at the new leader.
+//! Nothing has been returned yet, and the position only moves back, so no record is repeated or skipped. Any other position stops,
+//! because the application may have had the records before it, or not want them.
 //!
 //! If the log starts at the position, looking back is refused. The consumer then asks for the log start before it fetches, since
 //! that answer also confirms the position and has its epoch at once.
@@ -17,6 +21,17 @@
 //! earlier epoch than its leader. A successor passes if its epochs fit both. Whether it has the very records that were deleted cannot
 //! be told, but they are older than the consumer's start, and were not in the log then.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use super::record::Start;
+
+/// Why a new leader's records before a position do not pass for those of the trusted one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mismatch {
+    /// They were written later, or end before the position.
+    Lost,
+    /// They may be the same.
+    Unproven,
+}
 
 /// What a leader has said about the record before a position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +59,8 @@ enum Step {
     LookingBack,
     /// That fetch was refused because the log starts at the position, so the leader has to be asked for its log start.
     AtLogStart,
+    /// A new leader has to be asked for this starting point.
+    Again(Start),
     /// The record before has to be looked up.
     Due,
     /// That lookup is unanswered.
@@ -72,6 +89,11 @@ impl EpochSearch {
     /// For a position that the leader in this epoch has named.
     pub(super) fn named_by(leader_epoch: u32) -> Self {
         Self { step: Step::Due, seen_in: Some(leader_epoch), ..Self::default() }
+    }
+
+    /// For a position whose starting point has to be looked up again.
+    pub(super) fn again(start: Start) -> Self {
+        Self { step: Step::Again(start), ..Self::default() }
     }
 
     /// Whether a leader has had the position in its log.
@@ -112,14 +134,27 @@ impl EpochSearch {
         self.step = Step::AtLogStart;
     }
 
-    /// Whether the leader has to be asked for its log start before the next fetch.
-    pub(super) fn needs_log_start(self) -> bool {
-        self.step == Step::AtLogStart
+    /// The starting point that the leader has to be asked for before the next fetch.
+    pub(super) fn question(self) -> Option<Start> {
+        match self.step {
+            Step::AtLogStart => Some(Start::Earliest),
+            Step::Again(start) => Some(start),
+            _ => None,
+        }
     }
 
-    /// The log does not start at the position any more, so that is still unconfirmed.
-    pub(super) fn forget_log_start(&mut self) {
-        self.step = Step::Unseen;
+    /// Returns whether the offset that a leader has found may replace the position. A named offset never moves, and a starting point
+    /// that is looked up again only moves back. Otherwise the position is unconfirmed, and a fetch shows whether it was deleted.
+    pub(super) fn accepts_offset(&mut self, position: u64, found: Option<u64>) -> bool {
+        let is_accepted = match self.step {
+            Step::AtLogStart => found == Some(position),
+            Step::Again(_) => found.is_some_and(|found| found <= position),
+            _ => true,
+        };
+        if !is_accepted {
+            self.step = Step::Unseen;
+        }
+        is_accepted
     }
 
     /// Whether the answer to a fetch without an epoch may be used. If not, a lookup is due.
@@ -140,22 +175,24 @@ impl EpochSearch {
     }
 
     /// Whether a later leader has records before the position that may differ from those of the trusted one.
-    pub(super) fn shows_loss(self, before: Before, leader_epoch: u32) -> bool {
-        let Some(seen_in) = self.seen_in.filter(|seen_in| *seen_in != leader_epoch) else { return false };
+    pub(super) fn mismatch(self, before: Before, leader_epoch: u32) -> Option<Mismatch> {
+        let seen_in = self.seen_in.filter(|seen_in| *seen_in != leader_epoch)?;
         match before {
-            Before::Epoch(epoch) => epoch != seen_in && self.empty_in.is_none_or(|empty_in| epoch > empty_in),
-            Before::Gap { next_epoch } => next_epoch != seen_in,
-            Before::Deleted(epoch) => epoch > seen_in,
-            Before::LogStart { .. } | Before::Empty | Before::Unanswered => false,
+            Before::Epoch(epoch) if epoch == seen_in => None,
+            Before::Epoch(epoch) if epoch > self.empty_in.unwrap_or(seen_in) => Some(Mismatch::Lost),
+            Before::Epoch(_) => self.empty_in.is_none().then_some(Mismatch::Unproven),
+            Before::Gap { next_epoch } => (next_epoch != seen_in).then_some(Mismatch::Unproven),
+            Before::Deleted(epoch) => (epoch > seen_in).then_some(Mismatch::Lost),
+            Before::LogStart { .. } | Before::Empty | Before::Unanswered => None,
         }
     }
 
-    /// Whether a fetched batch of this epoch shows that the records before the position are not the deleted ones after all.
+    /// Whether a fetched batch of this epoch shows that the records before the position need not be the deleted ones.
     pub(super) fn is_too_old(self, epoch: u32) -> bool {
         self.least_epoch.is_some_and(|least| epoch < least)
     }
 
-    /// Takes an answer that shows no loss.
+    /// Takes an answer that shows no mismatch.
     pub(super) fn end_lookup(&mut self, before: Before, leader_epoch: u32) {
         match before {
             Before::Empty => self.empty_in = self.empty_in.or(Some(leader_epoch)),

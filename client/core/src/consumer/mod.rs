@@ -189,8 +189,8 @@ impl Consumer {
     }
 
     /// Waits for the next record. An error stops its partition until a seek, not the consumer. Errors: [`Error::OffsetOutOfRange`],
-    /// [`Error::LogTruncated`], [`Error::TopicReplaced`], [`Error::Undecodable`] (seek to its `next` to skip such records), and refusals
-    /// that no retry can change.
+    /// [`Error::LogTruncated`], [`Error::StartUnverified`], [`Error::TopicReplaced`], [`Error::Undecodable`] (seek to its `next` to skip
+    /// such records), and refusals that no retry can change.
     pub async fn recv(&mut self) -> Result<ConsumerRecord, Error> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }

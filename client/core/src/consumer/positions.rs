@@ -7,7 +7,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::aborted::Aborted;
-use super::epoch_search::{Before, EpochSearch};
+use super::epoch_search::{Before, EpochSearch, Mismatch};
 use super::record::{ConsumerRecord, Skipped, Start};
 use crate::config::OffsetReset;
 use crate::error::Error;
@@ -133,6 +133,8 @@ struct Position {
     asked_of: Option<Uuid>,
     /// A starting point whose offset is not known yet.
     start: Option<Start>,
+    /// The starting point, for as long as looking it up again could neither skip nor repeat a record.
+    origin: Option<Start>,
     /// Next offset to return.
     deliver: u64,
     /// Leader epoch of the batch before it.
@@ -196,9 +198,17 @@ impl Position {
         self.search.is_confirmed() && marks.log_start < self.fetch
     }
 
-    fn truncated(&self, key: &Key) -> Error {
-        let (topic, partition) = (key.topic.to_string(), key.partition);
-        Error::LogTruncated { topic, partition, offset: self.fetch, diverged_at: None }
+    /// Returns the error with which the partition has to stop, unless its starting point is looked up again.
+    fn take_mismatch(&mut self, key: &Key, mismatch: Mismatch) -> Option<Error> {
+        let (topic, partition, offset) = (key.topic.to_string(), key.partition, self.fetch);
+        match (mismatch, self.origin) {
+            (Mismatch::Lost, _) => Some(Error::LogTruncated { topic, partition, offset, diverged_at: None }),
+            (Mismatch::Unproven, None) => Some(Error::StartUnverified { topic, partition, offset }),
+            (Mismatch::Unproven, Some(start)) => {
+                (self.search, self.last_epoch, self.deliver_epoch) = (EpochSearch::again(start), None, None);
+                None
+            }
+        }
     }
 
     fn learn_epoch_before(&mut self, epoch: u32) {
@@ -259,7 +269,7 @@ impl Position {
                 let what = "the leader epoch is lower than that of the batch before";
                 return Err(BatchError::Record { index: 0, what });
             }
-            self.fetch = header.next_offset();
+            (self.fetch, self.origin) = (header.next_offset(), None);
             self.last_epoch = header.leader_epoch.or(self.last_epoch);
             let batch = if aborted.has(&header) { Bytes::new() } else { batch };
             self.queued += batch.len();
@@ -313,7 +323,8 @@ impl Positions {
             other => (Some(other), 0),
         };
         let (generation, deliver, fetch) = (self.next_generation, offset, offset);
-        let position = Position { generation, topic, start, deliver, fetch, ..Position::default() };
+        let origin = start.filter(|start| *start != Start::Latest);
+        let position = Position { generation, topic, start, origin, deliver, fetch, ..Position::default() };
         self.partitions.insert(key, Position { last_epoch: epoch, deliver_epoch: epoch, ..position });
     }
 
@@ -394,9 +405,8 @@ impl Positions {
                 State::Asked | State::Checking | State::Stopped => false,
             };
             let room = p.queued < self.settings.partition_bytes && self.queued < self.settings.queued_bytes;
-            let ask = match p.start {
+            let ask = match p.start.or(p.search.question()) {
                 Some(start) => Ask::Offset(start),
-                None if p.search.needs_log_start() => Ask::Offset(Start::Earliest),
                 None if room => Ask::Records { offset: p.fetch, last_epoch: p.epoch_to_check() },
                 None => return None,
             };
@@ -479,9 +489,7 @@ impl Positions {
         position.state = State::Ready;
         position.topic = position.asked_of;
         position.failures = 0;
-        // The answer must not move a named offset. If that was deleted meanwhile, the next fetch is refused.
-        if position.search.needs_log_start() && found.is_none_or(|start| start.offset != position.fetch) {
-            position.search.forget_log_start();
+        if !position.search.accepts_offset(position.fetch, found.map(|found| found.offset)) {
             return;
         }
         match found {
@@ -502,7 +510,7 @@ impl Positions {
                     Skipped { topic, partition, from, to: offset, log_start }
                 }));
             }
-            None => position.start = Some(Start::Latest),
+            None => (position.start, position.origin) = (Some(Start::Latest), None),
         }
     }
 
@@ -543,10 +551,11 @@ impl Positions {
                 && lookup.ask == Ask::Records { offset: p.fetch, last_epoch: None }
         };
         let Some(position) = self.asked_for(lookup).filter(has_stayed) else { return };
-        if position.search.shows_loss(before, leader_epoch) {
-            // A fetch may be under way, and must not start the partition again.
-            (position.state, position.generation) = (State::Stopped, next_generation);
-            position.report = Some(position.truncated(&lookup.key));
+        if let Some(mismatch) = position.search.mismatch(before, leader_epoch) {
+            // A fetch may be under way, whose answer must not be used.
+            position.generation = next_generation;
+            position.report = position.take_mismatch(&lookup.key, mismatch);
+            position.state = if position.report.is_some() { State::Stopped } else { State::Ready };
             return;
         }
         position.search.end_lookup(before, leader_epoch);
@@ -589,8 +598,8 @@ impl Positions {
             return;
         }
         if first_epoch(&bytes).is_some_and(|epoch| position.search.is_too_old(epoch)) {
-            position.state = State::Stopped;
-            position.report = Some(position.truncated(&work.key));
+            position.report = position.take_mismatch(&work.key, Mismatch::Unproven);
+            position.state = if position.report.is_some() { State::Stopped } else { State::Ready };
             return;
         }
         let before = position.queued;
@@ -622,20 +631,20 @@ impl Positions {
             ErrorCode::OffsetOutOfRange
                 if work.is_unchecked() && marks.is_some_and(|marks| position.has_shrunk(marks)) =>
             {
-                stop = Some(position.truncated(&work.key));
+                stop = position.take_mismatch(&work.key, Mismatch::Lost);
             }
             _ if position.is_next_epoch_refused(&error, marks) => {
                 if marks.is_some_and(|marks| marks.log_start >= position.fetch) {
                     // This log has lost the next record, but has none before the position that could differ.
                     position.search.end_lookup(Before::LogStart { next_epoch: None }, position.leader_epoch);
                 } else {
-                    stop = Some(position.truncated(&work.key));
+                    let is_lost = diverged_at(&error).is_some_and(|at| at < position.fetch);
+                    stop = position.take_mismatch(&work.key, if is_lost { Mismatch::Lost } else { Mismatch::Unproven });
                 }
             }
             ErrorCode::OffsetOutOfRange => match reset(work, &error, position.marks, settings.reset) {
                 Ok(start) => {
-                    position.start = Some(start);
-                    position.last_epoch = None;
+                    (position.start, position.origin, position.last_epoch) = (Some(start), None, None);
                     let (at, began) = (position.fetch, position.marks.log_start);
                     position.overtaken = (at < began).then_some((at, began));
                 }
@@ -758,13 +767,18 @@ pub(super) fn first_epoch(batches: &Bytes) -> Option<u32> {
     Header::parse(batches).ok()?.leader_epoch
 }
 
+/// The end of the named epoch in the log of a leader that has refused it.
+fn diverged_at(error: &ApiError) -> Option<u64> {
+    error.limit.parse().ok().filter(|_| error.field == "last_fetched_epoch")
+}
+
 /// Where to continue if the position is outside the log, or the error to return. `earliest` is used only before the start of the log:
 /// after its end it would repeat records. A log that lacks what was read is always an error.
 fn reset(work: &Work, error: &ApiError, marks: Marks, reset: OffsetReset) -> Result<Start, Error> {
     let (topic, partition) = (work.key.topic.to_string(), work.key.partition);
     let Ask::Records { offset, .. } = work.ask else { return Ok(Start::Latest) };
     if error.field == "last_fetched_epoch" {
-        return Err(Error::LogTruncated { topic, partition, offset, diverged_at: error.limit.parse().ok() });
+        return Err(Error::LogTruncated { topic, partition, offset, diverged_at: diverged_at(error) });
     }
     match reset {
         OffsetReset::Latest => Ok(Start::Latest),

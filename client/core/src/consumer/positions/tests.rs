@@ -4,6 +4,8 @@ use super::*;
 use proptest::prelude::*;
 use protocol::batch::{BatchBuilder, Compression, stamp};
 
+mod starting_again;
+
 const TOPIC: Uuid = Uuid::from_u128(7);
 
 pub(in crate::consumer) fn settings() -> Settings {
@@ -145,16 +147,24 @@ fn at_40_without_epoch(before: Option<Before>) -> (Positions, Work) {
 const BARE_START: Before = Before::LogStart { next_epoch: None };
 const WITHOUT_EPOCH: [Option<Before>; 3] = [None, Some(Before::Unanswered), Some(BARE_START)];
 
-fn is_truncated_at_40(positions: &mut Positions) -> bool {
-    matches!(positions.take_next(), Some(Err(Error::LogTruncated { offset: 40, diverged_at: None, .. })))
+const LOST: Option<Mismatch> = Some(Mismatch::Lost);
+const UNPROVEN: Option<Mismatch> = Some(Mismatch::Unproven);
+
+/// Why the partition has stopped at offset 40, if it has. It must have no record to return.
+fn stop_at_40(positions: &mut Positions) -> Option<Mismatch> {
+    match positions.take_next()? {
+        Err(Error::LogTruncated { offset: 40, diverged_at: None, .. }) => LOST,
+        Err(Error::StartUnverified { offset: 40, .. }) => UNPROVEN,
+        other => panic!("{other:?}"),
+    }
 }
 
 #[test]
 fn a_new_leader_has_to_show_what_precedes_a_position_without_an_epoch() {
     let gap = |next_epoch| Before::Gap { next_epoch };
     let kept = [Before::Epoch(2), gap(2), BARE_START, Before::Empty, Before::LogStart { next_epoch: Some(3) }];
-    let lost = [Before::Epoch(3), gap(3), Before::Deleted(3)];
-    for (before, is_lost) in kept.map(|it| (it, false)).into_iter().chain(lost.map(|it| (it, true))) {
+    let stopped = [(Before::Epoch(3), LOST), (gap(3), UNPROVEN), (Before::Deleted(3), LOST)];
+    for (before, stop) in kept.map(|it| (it, None)).into_iter().chain(stopped) {
         for first in WITHOUT_EPOCH {
             let (mut positions, work) = at_40_without_epoch(first);
             for answer in [Before::Unanswered, before] {
@@ -163,8 +173,8 @@ fn a_new_leader_has_to_show_what_precedes_a_position_without_an_epoch() {
                 assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
                 positions.looked_up(&work, answer, 3, 0);
             }
-            assert_eq!(is_truncated_at_40(&mut positions), is_lost, "{first:?}, {before:?}");
-            if !is_lost {
+            assert_eq!(stop_at_40(&mut positions), stop, "{first:?}, {before:?}");
+            if stop.is_none() {
                 positions.fetched(&only_work(&positions, 0), batch(40, 42, 3).into(), marks(42));
                 assert_eq!(offsets(&mut positions), [40, 41]);
             }
@@ -173,16 +183,16 @@ fn a_new_leader_has_to_show_what_precedes_a_position_without_an_epoch() {
 }
 
 #[test]
-fn an_earlier_epoch_at_a_new_leader_is_a_loss_unless_its_log_starts_at_the_position() {
-    for (before, is_lost) in
-        [(Before::Epoch(1), true), (Before::Gap { next_epoch: 1 }, true), (Before::Deleted(1), false)]
+fn an_earlier_epoch_at_a_new_leader_stops_a_named_offset_unless_its_log_starts_there() {
+    for (before, stop) in
+        [(Before::Epoch(1), UNPROVEN), (Before::Gap { next_epoch: 1 }, UNPROVEN), (Before::Deleted(1), None)]
     {
         for first in WITHOUT_EPOCH {
             let (mut positions, work) = at_40_without_epoch(first);
             positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
             assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
             positions.looked_up(&work, before, 3, 0);
-            assert_eq!(is_truncated_at_40(&mut positions), is_lost, "{first:?}, {before:?}");
+            assert_eq!(stop_at_40(&mut positions), stop, "{first:?}, {before:?}");
         }
     }
 }
@@ -192,13 +202,15 @@ const WITH_NEXT_EPOCH: [Before; 2] = [Before::Gap { next_epoch: 2 }, Before::Log
 #[test]
 fn a_leader_without_the_epoch_of_the_next_record_cannot_prove_what_precedes_it() {
     for first in WITH_NEXT_EPOCH {
-        let (mut positions, _) = at_40_without_epoch(Some(first));
-        let work = only_work(&positions, 0);
-        assert_eq!(work.ask, Ask::Records { offset: 40, last_epoch: Some(2) });
-        // The next leader has records of epoch 1 up to offset 45.
-        let error = ApiError::bad(ErrorCode::OffsetOutOfRange, "last_fetched_epoch", 1, 45);
-        positions.failed(&work, error, Some(marks(45)), "b", 0);
-        assert!(is_truncated_at_40(&mut positions), "{first:?}");
+        for (end, stop) in [(45, UNPROVEN), (40, UNPROVEN), (39, LOST)] {
+            let (mut positions, _) = at_40_without_epoch(Some(first));
+            let work = only_work(&positions, 0);
+            assert_eq!(work.ask, Ask::Records { offset: 40, last_epoch: Some(2) });
+            // The next leader has records of epoch 1 up to this end.
+            let error = ApiError::bad(ErrorCode::OffsetOutOfRange, "last_fetched_epoch", 1, end);
+            positions.failed(&work, error, Some(marks(45)), "b", 0);
+            assert_eq!(stop_at_40(&mut positions), stop, "{first:?}, {end}");
+        }
     }
 }
 
@@ -233,7 +245,7 @@ fn a_mirror_without_the_epoch_of_the_next_record_is_awaited_only_while_it_has_no
             let positions = refused_with(first, end, 0);
             assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 40, last_epoch: Some(2) });
         }
-        assert!(is_truncated_at_40(&mut refused_with(first, Some(42), 0)), "{first:?}");
+        assert_eq!(stop_at_40(&mut refused_with(first, Some(42), 0)), UNPROVEN, "{first:?}");
         let mut positions = refused_with(first, Some(42), 40);
         let work = only_work(&positions, 0);
         assert_eq!(work.ask, Ask::Records { offset: 40, last_epoch: None });
@@ -244,7 +256,7 @@ fn a_mirror_without_the_epoch_of_the_next_record_is_awaited_only_while_it_has_no
 
 #[test]
 fn the_successor_of_an_empty_log_may_have_older_records_only_before_the_position() {
-    for (before, next, is_lost) in [(1, 2, false), (1, 3, false), (2, 3, false), (1, 1, true), (3, 3, true)] {
+    for (before, next, stop) in [(1, 2, None), (1, 3, None), (2, 3, None), (1, 1, UNPROVEN), (3, 3, LOST)] {
         let (mut positions, work) = at_40_without_epoch(Some(Before::Empty));
         positions.fetched(&work, Bytes::new(), marks(42));
         assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
@@ -252,8 +264,8 @@ fn the_successor_of_an_empty_log_may_have_older_records_only_before_the_position
         for work in positions.work(0) {
             positions.fetched(&work, batch(40, 42, next).into(), marks(42));
         }
-        if is_lost {
-            assert!(is_truncated_at_40(&mut positions), "{before}, {next}");
+        if stop.is_some() {
+            assert_eq!(stop_at_40(&mut positions), stop, "{before}, {next}");
         } else {
             assert_eq!(offsets(&mut positions), [40, 41], "{before}, {next}");
         }
@@ -412,8 +424,8 @@ fn a_fetch_looks_back_again_after_an_error_that_passes() {
 }
 
 #[test]
-fn records_before_a_named_log_start_without_an_epoch_are_a_loss_unless_the_first_leader_wrote_them() {
-    for (before, is_lost) in [(Before::Epoch(1), true), (BARE_START, false), (Before::Epoch(2), false)] {
+fn records_before_a_named_log_start_without_an_epoch_stop_it_unless_the_first_leader_wrote_them() {
+    for (before, stop) in [(Before::Epoch(1), UNPROVEN), (BARE_START, None), (Before::Epoch(2), None)] {
         let (mut positions, work) = asking_for_log_start_at_40();
         positions.resolved(&work, Some(40));
         let work = only_work(&positions, 0);
@@ -421,7 +433,7 @@ fn records_before_a_named_log_start_without_an_epoch_are_a_loss_unless_the_first
         positions.fetched(&work, Bytes::new(), marks(40));
         assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
         positions.looked_up(&work, before, 3, 0);
-        assert_eq!(is_truncated_at_40(&mut positions), is_lost, "{before:?}");
+        assert_eq!(stop_at_40(&mut positions), stop, "{before:?}");
     }
 }
 
@@ -435,7 +447,7 @@ fn the_log_start_of_one_leader_says_nothing_about_the_next() {
     positions.fetched(&work, Bytes::new(), marks(40));
     assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
     positions.looked_up(&work, Before::Epoch(1), 4, 0);
-    assert!(is_truncated_at_40(&mut positions));
+    assert_eq!(stop_at_40(&mut positions), UNPROVEN);
 }
 
 #[test]
@@ -455,7 +467,7 @@ fn a_mirror_that_shows_a_later_epoch_than_the_routing_is_checked_like_a_new_lead
     positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
     assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
     positions.looked_up(&work, Before::Epoch(3), 3, 0);
-    assert!(is_truncated_at_40(&mut positions));
+    assert_eq!(stop_at_40(&mut positions), LOST);
 }
 
 #[test]
@@ -476,7 +488,7 @@ fn a_log_that_ends_before_a_position_that_its_predecessor_had_is_no_reason_for_a
     for first in WITHOUT_EPOCH {
         let (mut positions, work) = at_40_without_epoch(first);
         positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(marks(20)), "broker 2", 0);
-        assert!(is_truncated_at_40(&mut positions), "{first:?}");
+        assert_eq!(stop_at_40(&mut positions), LOST, "{first:?}");
     }
 }
 
@@ -496,7 +508,7 @@ fn a_fetch_that_is_under_way_when_a_loss_is_found_returns_nothing() {
     positions.asked(&work, TOPIC);
     positions.looked_up(&work, Before::Epoch(3), 3, 0);
     positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
-    assert!(is_truncated_at_40(&mut positions));
+    assert_eq!(stop_at_40(&mut positions), LOST);
     assert!(positions.take_next().is_none() && positions.work(0).is_empty());
 }
 
