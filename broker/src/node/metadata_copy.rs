@@ -1,8 +1,9 @@
 //! Keeps the newest metadata in the data directory, for `seawall quorum recover` and to notice controllers that have lost changes. The
 //! broker itself never serves from it.
 //!
-//! Invariant: only metadata that continues the copy, or begins a new incarnation, replaces it. The controllers check the former when they
-//! register this broker. If they have registered it although they have gone back, as release 0.3 can, the copy stays under another name.
+//! Invariant: metadata is stored only once its controllers have registered this broker, which they refuse if they lack what it has. A new
+//! incarnation need not wait for that. Older metadata never replaces the copy: controllers of release 0.3 can register a broker before they
+//! notice that they have gone back, and the copy then stays under another name.
 
 use log::data_dir::DataDir;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LinkId, Millis};
@@ -111,7 +112,8 @@ impl CopyFile {
     /// Returns how many bytes it has written.
     fn update(&mut self, copy: &BrokerCopy, is_registered: bool) -> io::Result<u64> {
         let ((stored_incarnation, _), _) = self.stored;
-        if !is_registered && copy.image.cluster.incarnation == stored_incarnation {
+        let is_recovered = stored_incarnation > 0 && copy.image.cluster.incarnation != stored_incarnation;
+        if !is_registered && !is_recovered {
             return Ok(0);
         }
         let (storage, root) = (self.data.storage(), self.data.root());
@@ -168,6 +170,9 @@ mod tests {
             CopyFile::new(data.clone(), load(&data).as_ref()).update(&copy, complete_at_ms.is_some()).unwrap();
             read(&data, FILE_NAME).unwrap().image.batch_no.0
         };
+        let first = BrokerCopy { broker: BrokerId(1), complete_at_ms: None, image: image.clone() };
+        CopyFile::new(data.clone(), None).update(&first, false).unwrap();
+        assert!(load(&data).is_none(), "these controllers may yet refuse the broker");
         assert_eq!([start_with(90, Some(1)), start_with(30, None)], [90, 90]);
         assert_eq!(start_with(120, None), 90, "until the broker is registered, a longer history may be another one");
         assert_eq!(start_with(30, Some(2)), 30);

@@ -73,7 +73,9 @@ fn request(
     cluster: ClusterRef,
 ) -> (wire::RegisterRequest, BrokerEpoch) {
     let seen = image.brokers.view(who.me);
-    let claimed = restart_state.claim(seen.last_unfenced);
+    // The controllers have to see an epoch that they have never given out, since it shows that they have gone back.
+    let is_unknown = image.cluster.incarnation == 1 && restart_state.epoch > image.cluster.last_broker_epoch.0;
+    let claimed = if is_unknown { BrokerEpoch(restart_state.epoch) } else { restart_state.claim(seen.last_unfenced) };
     let known = who.known_history(image);
     let request = wire::RegisterRequest {
         cluster: Some(cluster),
@@ -232,6 +234,7 @@ mod tests {
         assert_eq!(made(&MetadataImage::default()), (3, 0, 0, true), "a broker that the image does not know");
 
         let mut image = broker_engine::testing::brokers();
+        assert_eq!(made(&image), (3, 2, 2, true), "the controllers have never given out epoch 3");
         let known = image.brokers.get(me).expect("broker 2 is in it").clone();
         image.fold(&Fact::BrokerFenced(BrokerRef { broker: me, epoch: known.epoch }));
         broker_engine::testing::registered(&mut image, me.0, 3);
