@@ -84,7 +84,7 @@ impl Replica {
             return Wanted::Idle;
         }
         let must_rewind = view.foreign.rewind_for(self.own.log.provenance).is_some();
-        if self.lacks_producers && (must_rewind || view.leader.is_some() || self.stands_back(view)) {
+        if (self.lacks_producers && (must_rewind || view.leader.is_some())) || self.stands_back(view) {
             return Wanted::Rebuild;
         }
         if must_rewind {

@@ -1,7 +1,7 @@
 //! A replica whose producers and transactions cannot be derived from its log until a damaged batch is mended.
 //!
 //! Invariant: it neither leads, follows nor rewinds, so nothing is decided, served or deleted without them. While nobody leads, it reports
-//! its log end, so that an election does not overlook its records. It does not if it would be elected in place of another member.
+//! its log end, so that an election does not overlook its records. It does not if it could be elected in place of a member of the ISR or ELR.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::{Replica, Role};
@@ -36,9 +36,11 @@ impl Replica {
         self.view().cloned()
     }
 
-    /// Whether giving this log up would leave the partition offline, while a broker is away that may be able to mend it.
+    /// Whether this log should not be given up yet. Either that would leave the partition offline, while a broker is away that may be able
+    /// to mend it. Or an election would no longer know that it has to do without this log, and so would not be marked.
     pub fn awaits_peer(&self) -> bool {
-        self.view().is_some_and(|view| view.members.values().any(|m| m.fenced) && !self.has_successor(view))
+        let is_last_hope = |view: &PartitionView| view.members.values().any(|m| m.fenced) && !self.has_successor(view);
+        self.view().is_some_and(|view| is_last_hope(view) || self.stands_back(view))
     }
 
     /// The report that takes this replica out of the ISR while it waits for a repair, if the partition can go on without it.
@@ -53,11 +55,12 @@ impl Replica {
         is_due.then(|| LogEndReport { damaged: leads, ..self.own.report(view.leader_epoch) })
     }
 
-    /// Whether it keeps its log end from an election. If it won, the other members could lose their places in the ELR, and the partition
-    /// would be offline unless it is mended. The election waits for a silent member, and is marked if it has to do without one.
+    /// Whether it keeps its log end from an election. If it won, the members could lose their places in the ELR, and the partition
+    /// would be offline unless it is mended. The election waits for a silent replica, and is marked if it has to do without one.
     pub(super) fn stands_back(&self, view: &PartitionView) -> bool {
-        let members = || view.isr.iter().chain(&view.elr);
-        members().any(|id| *id == self.own.id.me) && members().any(|id| *id != self.own.id.me)
+        self.lacks_producers
+            && view.leader.is_none()
+            && view.isr.iter().chain(&view.elr).any(|id| *id != self.own.id.me)
     }
 
     fn has_successor(&self, view: &PartitionView) -> bool {

@@ -219,15 +219,31 @@ fn the_last_member_refuses_requests_while_it_waits_and_reports_its_log_end_while
 }
 
 #[test]
-fn a_waiting_replica_stands_for_election_against_other_members_only_once_it_is_mended() {
-    let mut node = back_first();
-    change(&mut node.core, leaderless(&[1, 2, 3]));
-    node.run(STORE_RETRY_MS);
-    assert_eq!((node.partition().replica().log_end_report(), node.core.io.reports.len()), (None, 0));
-    node.mend(0, batch(0));
-    node.run(2 * STORE_RETRY_MS);
-    assert_eq!(node.partition().replica().log_end_report().map(|report| report.log_end), Some(5));
-    assert_eq!(node.core.io.reports, [at(10, 0)]);
+fn a_waiting_replica_stands_for_election_against_members_only_once_it_is_mended() {
+    for eligible in [&[1, 2, 3][..], &[2]] {
+        let mut node = back_first();
+        change(&mut node.core, leaderless(eligible));
+        node.run(STORE_RETRY_MS);
+        assert_eq!((node.partition().replica().log_end_report(), node.core.io.reports.len()), (None, 0));
+        node.mend(0, batch(0));
+        node.run(2 * STORE_RETRY_MS);
+        assert_eq!(node.partition().replica().log_end_report().map(|report| report.log_end), Some(5));
+        assert_eq!(node.core.io.reports, [at(10, 0)]);
+    }
+}
+
+/// Once it has retired, a member that runs on a snapshot would be elected without a mark, and nobody would report this log.
+#[test]
+fn a_waiting_replica_does_not_retire_before_the_election_that_it_stands_back_from() {
+    let mut node = Node::start(1, 0, WIDE);
+    take(&mut node.core, trio());
+    change(&mut node.core, leaderless(&[1, 2]));
+    node.run(0);
+    node.run(10 * REPAIR_PATIENCE_MS);
+    node.assert_waits(5);
+    change(&mut node.core, elect(2));
+    node.run(11 * REPAIR_PATIENCE_MS);
+    assert!(node.partition().is_retired());
 }
 
 #[test]
