@@ -67,7 +67,7 @@ pub(crate) struct DamagedLog {
     pub(crate) at: TopicPartition,
     /// Its last records have this epoch or a later one.
     pub(crate) epoch: LeaderEpoch,
-    pub(crate) offsets: Range<u64>,
+    offsets: Range<u64>,
     /// None if its state file cannot be read.
     pub(crate) provenance: Option<Provenance>,
     path: PathBuf,

@@ -18,6 +18,7 @@ use crate::partition::last_writes::{Fate, LastWrite};
 use crate::partition::orphans::Orphan;
 use broker_replica::effect::LogEndReport;
 use broker_replica::lease::Now;
+use broker_replica::view::PartitionView;
 
 #[derive(Debug, Default)]
 pub(super) struct Damaged {
@@ -189,10 +190,12 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
     }
 
-    /// Whether a resync would have set records of this log aside. The log that replaces it copies the rewound one, and never gets them.
+    /// Whether a resync may have set records of this log aside. The log that replaces it copies the rewound one, and never gets them.
+    /// Damage can hide where a log ends and which rewinds it has had, so neither excuses it.
     fn has_missed_resync(&self, log: &DamagedLog) -> bool {
-        let rewind = log.provenance.and_then(|found| self.rewind_of(log.at, found, log.offsets.clone()));
-        rewind.is_some_and(|(cut, is_reported)| is_reported && !cut.is_empty())
+        let view = PartitionView::of(&self.image, log.at, self.me);
+        let order = view.and_then(|view| view.foreign.rewind_for(log.provenance.unwrap_or_default()));
+        order.is_some_and(|order| order.is_reported)
     }
 
     /// Like [`Self::is_missed`]. The log was kept because too few others had its records, so it waits until the next copy is in sync.

@@ -2,8 +2,8 @@
 //! assigned until the image has this process's registration with its restart proof. Until then the directories must
 //! stay as this start found them, or a later start could prove what this one could not.
 
+use log::LogError;
 use log::storage::Shortage;
-use log::{LogError, Provenance};
 use protocol::ids::{BrokerEpoch, LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
@@ -219,22 +219,12 @@ impl<Io: CoreIo> ShardCore<Io> {
     /// The offsets that a rewind which this log has not finished would remove, and whether it would report them.
     fn pending_rewind(&self, at: TopicPartition) -> Option<(Range<u64>, bool)> {
         let log = self.log_of(at)?;
-        self.rewind_of(at, log.provenance(), log.start_offset()..log.end_offset())
-    }
-
-    /// The same for a log that is not open.
-    pub(super) fn rewind_of(
-        &self,
-        at: TopicPartition,
-        found: Provenance,
-        offsets: Range<u64>,
-    ) -> Option<(Range<u64>, bool)> {
-        let order = PartitionView::of(&self.image, at, self.me)?.foreign.rewind_for(found)?;
+        let order = PartitionView::of(&self.image, at, self.me)?.foreign.rewind_for(log.provenance())?;
         let from = match order.to {
-            RewindTo::End(end) => end.max(offsets.start),
-            RewindTo::Empty(_) => offsets.start,
+            RewindTo::End(end) => end.max(log.start_offset()),
+            RewindTo::Empty(_) => log.start_offset(),
         };
-        Some((from..offsets.end, order.is_reported))
+        Some((from..log.end_offset(), order.is_reported))
     }
 
     /// Whether a recovery or an election may have lost records that were acknowledged up to this epoch. If their partition is gone, only

@@ -94,7 +94,7 @@ fn rewound_while(state: LinkState, end: u64) -> MetadataImage {
 #[test]
 fn a_damaged_log_that_has_missed_the_rewind_of_a_resync_is_reported() {
     for (state, end, expected) in
-        [(LinkState::Resyncing, 0, 1), (LinkState::Resyncing, 1, 0), (LinkState::Mirroring, 0, 0)]
+        [(LinkState::Resyncing, 0, 1), (LinkState::Resyncing, 1, 1), (LinkState::Mirroring, 0, 0)]
     {
         let mut core = core(&MemStorage::new());
         write(&core, at(10, 0));
