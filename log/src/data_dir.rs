@@ -8,8 +8,10 @@
 //! partitions/<topic uuid>-<partition>/   removed/   spare/   journal/   strays/   registry/   raft/   cache/
 //! ```
 
+mod earmarks;
 mod partitions;
 
+pub use earmarks::Earmark;
 pub use partitions::parse_partition;
 pub use protocol::identity::NodeRole as Role;
 
@@ -17,6 +19,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -127,6 +130,7 @@ pub struct DataDir {
     stored: Mutex<Stored>,
     journal: Arc<Journal>,
     spares: Arc<Spares>,
+    earmarked: Arc<AtomicU64>,
     _lock: Box<dyn StorageLock>,
 }
 
@@ -233,8 +237,8 @@ impl DataDir {
             // directories.
             spares.sync_taken()?;
         }
-        let stored = Mutex::new(stored);
-        Ok(DataDir { storage, root: path, identity, stored, journal, spares: Arc::new(spares), _lock: lock })
+        let (stored, spares, earmarked) = (Mutex::new(stored), Arc::new(spares), Arc::default());
+        Ok(DataDir { storage, root: path, identity, stored, journal, spares, earmarked, _lock: lock })
     }
 
     /// Replaces the journal by one of other sizes. Call it before the journal is used.

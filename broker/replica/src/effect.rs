@@ -121,8 +121,7 @@ pub enum Effect {
         start: u64,
         /// Tombstones below this offset may be gone in the copy.
         forgotten: u64,
-        /// Keep the old log until the copy is in the ISR, because the leader is the only other replica with these
-        /// records.
+        /// Keep the old log until the copy is in sync.
         keep_aside: bool,
         /// The offset from which an unclean election overruled records that this replica held as committed. Keep those
         /// records aside, as for `Truncate`.

@@ -192,16 +192,34 @@ impl super::Partition {
         }
     }
 
-    /// Removes the former log that a fresh copy of the leader's log has replaced, once that copy is in the ISR. On a full disk, a later
+    /// Removes the former log that a fresh copy of the leader's log has replaced, once that copy is in sync. On a full disk, a later
     /// call tries again.
     pub(super) fn remove_former(&mut self) -> Result<(), LogError> {
-        if !try_settling(&mut self.log, &self.data, self.at)? || !self.replica.is_redundant() {
+        if try_settling(&mut self.log, &self.data, self.at)? && self.replica.is_redundant() {
+            match self.keep_former_in_doubt().and_then(|()| self.delete_former()) {
+                Err(error) if error.shortage().is_some() => {}
+                other => other?,
+            }
+        }
+        if self.log.former().is_none() {
+            self.copy_room.release();
+        }
+        Ok(())
+    }
+
+    /// Before another copy, lets this log take the place of its former one if it has all keys of that, with the same or later values.
+    /// It may have been in the ISR, and the reset would otherwise delete it.
+    pub(super) fn delete_outdated_former(&mut self) -> Result<(), LogError> {
+        if self.log.former().is_none() || !self.replica.has_all_values() {
             return Ok(());
         }
-        match self.keep_former_in_doubt().and_then(|()| self.delete_former()) {
-            Err(error) if error.shortage().is_some() => Ok(()),
-            other => other,
+        let end = self.log.end_offset();
+        if Agreement::of(&self.log, &self.data)?.is_some_and(|agreement| end < agreement.offsets.end) {
+            return Ok(());
         }
+        // A power failure must not take the end of this log once the former one is gone.
+        self.log.sync()?;
+        self.delete_former()
     }
 
     fn delete_former(&mut self) -> Result<(), LogError> {

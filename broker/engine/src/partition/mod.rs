@@ -8,6 +8,7 @@ pub(crate) mod agreement;
 mod compaction;
 pub(crate) mod compaction_choice;
 mod compaction_flaws;
+mod copy_room;
 mod damage;
 pub mod damaged_logs;
 mod effects;
@@ -61,6 +62,7 @@ use broker_replica::input::{Input, IsrOutcome, Produce};
 use broker_replica::producers::Producers;
 use broker_replica::{Checkpoint, Identity, Now, RecoveredLog, Replica, RoleName};
 use compaction::CompactionState;
+use copy_room::CopyRoom;
 use damage::RepairWait;
 use flush::FlushState;
 use holding::Keeps;
@@ -121,6 +123,7 @@ pub struct Partition {
     /// The last stable offset that readers were told of.
     stable: u64,
     compaction: CompactionState,
+    copy_room: CopyRoom,
     open_transaction: OpenTransaction,
     writing: WritingState,
     keeps: Keeps,
@@ -170,6 +173,7 @@ impl Partition {
             at,
             slot,
             replica,
+            copy_room: CopyRoom::of(&log, &data),
             log,
             data,
             effects: VecDeque::new(),

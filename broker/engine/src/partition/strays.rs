@@ -39,7 +39,7 @@ pub(super) struct Tail {
 
 /// How much a copy may take without leaving less than producers need, which would stop the other partitions. A small copy may use
 /// some of that, or a full disk could never get rid of the log.
-fn room(data: &DataDir) -> Result<u64, LogError> {
+pub(super) fn room(data: &DataDir) -> Result<u64, LogError> {
     let free = data.free_space()?;
     Ok(free.saturating_sub(DISK_FLOOR_BYTES).max(SMALL_COPY_BYTES.min(free / 2)))
 }

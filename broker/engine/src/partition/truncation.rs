@@ -121,6 +121,9 @@ impl Partition {
             self.settle_former()?;
             // The current log may have records that the former one lacks, and there can be only one former log.
             self.keep_former_in_doubt()?;
+            if renames {
+                self.delete_outdated_former()?;
+            }
         }
         let (mut from, mut is_claimed) = (to, false);
         if let Some(tail) = &truncating.tail {

@@ -64,6 +64,11 @@ impl Replica {
         self.own.log.basis
     }
 
+    /// Whether this log has records, and the value that each key had at its end. An unfinished copy of a compacted log does not.
+    pub fn has_all_values(&self) -> bool {
+        self.own.log.start < self.own.log.end && !self.own.log.lacks_basis()
+    }
+
     /// Whether this log may lack records that the leader of this epoch had, although its epochs agree and even if it is a mirror's.
     pub fn may_be_salvaged_since(&self, epoch: LeaderEpoch) -> bool {
         epoch.0 < self.own.log.basis.edition && self.view().is_some_and(|view| Some(epoch) < view.unclean.epoch)

@@ -22,14 +22,20 @@ impl Replica {
         matches!(self.role, Role::Leader(_) | Role::Follower(_)).then(|| self.own.compactable_to())
     }
 
-    /// Whether the ISR has several members, and this replica is one of them or an observer, which never joins it.
+    /// Whether the ISR has several members, and this replica is one of them or an observer that has caught up, since that never joins.
     pub fn is_redundant(&self) -> bool {
-        let view = match &self.role {
-            Role::Leader(leadership) => &leadership.view,
-            Role::Follower(following) => &following.view,
+        let (view, has_caught_up) = match &self.role {
+            Role::Leader(leadership) => (&leadership.view, true),
+            Role::Follower(following) => (&following.view, following.has_caught_up()),
             _ => return false,
         };
-        view.isr.len() > 1 && (view.isr.contains(&self.own.id.me) || view.is_observer(self.own.id.me))
+        let me = self.own.id.me;
+        view.isr.len() > 1 && (view.isr.contains(&me) || (view.is_observer(me) && has_caught_up))
+    }
+
+    /// For a replica outside the ISR: whether that has several members, and meets the durability rule.
+    pub fn can_be_spared(&self) -> bool {
+        self.view().is_some_and(|view| view.isr.len() > 1 && view.satisfies(&view.isr))
     }
 
     /// All followers of this replica that are subscribed have the tombstones below this offset.

@@ -74,6 +74,11 @@ impl Following {
         matches!(self.phase, Phase::Copying(_)) && now < self.lags_from
     }
 
+    /// Whether this log has had all committed records at some time in the current subscription.
+    pub(super) fn has_caught_up(&self) -> bool {
+        matches!(self.phase, Phase::Copying(_)) && self.lags_from > 0
+    }
+
     /// Compares this log with the high watermark that the leader has sent, if it knows one.
     fn track_lag(&mut self, high_watermark: Option<u64>, own: &Own, now: Now) {
         match high_watermark {
@@ -355,7 +360,8 @@ impl Following {
         to > own.log.start || (to == own.log.start && knows_epoch && keeps_epochs)
     }
 
-    /// Resets the log, in order to copy a leader's log that has forgotten tombstones below `forgotten`.
+    /// Resets the log, in order to copy a leader's log that has forgotten tombstones below `forgotten`. The old log is kept
+    /// meanwhile, however many others have its records: they may all be lost before the copy is done.
     fn copy_anew(
         &mut self,
         start: u64,
@@ -366,8 +372,7 @@ impl Following {
     ) -> Option<LogOp> {
         own.log.request_saves(true, effects);
         self.phase = Phase::Truncating;
-        let keep_aside = self.view.isr.len() < 2 || !self.view.satisfies(&self.view.isr);
-        effects.push(Effect::ResetForCopy { start, forgotten, keep_aside, overruled });
+        effects.push(Effect::ResetForCopy { start, forgotten, keep_aside: true, overruled });
         Some(LogOp::Truncate { reset: true, forgotten })
     }
 

@@ -509,6 +509,113 @@ fn what_a_second_unclean_election_loses_during_a_copy_is_set_aside() {
     }
 }
 
+impl Trio {
+    /// Broker 3 has two records, and has missed a tombstone that the leader has removed since. The others are in sync.
+    fn outdated_3() -> Self {
+        let mut trio = Self::deleted_without_3();
+        trio.compact(1, 1);
+        trio.finalize_segment();
+        trio.compact(1, 2);
+        trio
+    }
+
+    /// Unlike [`Trio::reconnect`], it lets no time pass, in which broker 2 would leave the ISR.
+    fn return_3(&mut self) {
+        self.cut_off.clear();
+        self.lead(1);
+    }
+
+    /// Broker 3 returns, and is left alone as soon as it has reset its log.
+    fn begin_copy_on_3(&mut self) {
+        self.return_3();
+        for _ in 0..100 {
+            if self.log(3).1 > 0 {
+                self.turn(BrokerId(1));
+                self.turn(BrokerId(3));
+            }
+        }
+        assert_eq!((self.log(3).1, self.view.isr.len()), (0, 2));
+    }
+
+    fn earmarked(&self, id: u32) -> u64 {
+        self.nodes[&BrokerId(id)].partition.data.earmarked()
+    }
+
+    /// The end of the log that a broker keeps during its copy.
+    fn former_end(&self, id: u32) -> Option<u64> {
+        let partition = &self.nodes[&BrokerId(id)].partition;
+        former::Agreement::of(&partition.log, &partition.data).expect("a sound disk").map(|kept| kept.offsets.end)
+    }
+}
+
+#[test]
+fn an_old_log_is_set_aside_if_the_whole_isr_is_lost_during_its_copy() {
+    let mut trio = Trio::outdated_3();
+    let old = trio.log(3).2;
+    trio.begin_copy_on_3();
+    trio.with(3, |p, _, _| p.remove_former()).expect("a sound disk");
+    trio.power_cycle(3);
+    [1, 2].into_iter().for_each(|id| trio.format(BrokerId(id)));
+    trio.elect_alone(3);
+    trio.put("other", Some("new"));
+    trio.finish_copy(3);
+    assert_eq!(trio.lacking(3), ["offsets 0 to 1"]);
+    assert!(trio.aside(3) == old);
+}
+
+#[test]
+fn a_copy_that_is_not_needed_waits_until_other_copies_have_left_room_for_it() {
+    let mut trio = Trio::outdated_3();
+    let (old, node) = (trio.log(3), &trio.nodes[&BrokerId(3)]);
+    node.storage.set_free_space(1 << 30);
+    let other_copy = node.partition.data.earmark((1 << 30) - crate::limits::DISK_FLOOR_BYTES);
+    trio.return_3();
+    trio.settle();
+    assert!(trio.log(3) == old && !trio.is_in_sync(3));
+    drop(other_copy);
+    assert_eq!(trio.earmarked(3), 0, "one that waits holds nobody up");
+    trio.wait(broker_replica::limits::NO_ROOM_PAUSE_MS);
+    assert_eq!((trio.is_in_sync(3), trio.earmarked(3)), (true, old.2.len() as u64));
+    trio.finish_copy(3);
+    assert_eq!((trio.earmarked(3), trio.kept(3)), (0, (0, 0)));
+}
+
+#[test]
+fn a_copy_that_the_partition_needs_does_not_wait_for_room() {
+    let mut trio = Trio::outdated_3();
+    let node = &trio.nodes[&BrokerId(3)];
+    node.storage.set_free_space(1 << 30);
+    let _other_copy = node.partition.data.earmark(1 << 30);
+    trio.commit(|view| view.rule.min_replicas = 3);
+    trio.begin_copy_on_3();
+    assert_eq!(trio.former_end(3), Some(2));
+}
+
+#[test]
+fn an_unfinished_copy_has_its_room_after_a_restart() {
+    let mut trio = Trio::outdated_3();
+    let bytes = trio.log(3).2.len() as u64;
+    trio.begin_copy_on_3();
+    trio.power_cycle(3);
+    assert!(trio.earmarked(3) >= bytes);
+}
+
+#[test]
+fn a_finished_copy_replaces_its_old_log_if_it_has_to_be_copied_anew_itself() {
+    let mut trio = Trio::outdated_3();
+    trio.reconnect();
+    assert_eq!((trio.is_in_sync(3), trio.former_end(3)), (true, Some(2)));
+    let acknowledged = trio.log(3).1;
+    trio.lose_3();
+    trio.put("kept", None);
+    for wall_ms in [3, 4] {
+        trio.finalize_segment();
+        trio.compact(1, wall_ms);
+    }
+    trio.begin_copy_on_3();
+    assert_eq!(trio.former_end(3), Some(acknowledged));
+}
+
 #[test]
 fn a_copy_that_no_election_interrupts_keeps_nothing_more() {
     let mut trio = Trio::copying_anew(1);

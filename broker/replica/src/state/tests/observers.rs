@@ -146,6 +146,18 @@ fn an_observer_that_has_lost_its_leader_sends_consumers_back() {
 }
 
 #[test]
+fn an_observer_needs_its_old_log_until_it_has_caught_up() {
+    let (mut rig, subscription) = observer(12);
+    rig.push(subscription, &[(10, 11, 1)], 12);
+    assert!(!rig.replica.is_redundant());
+    rig.push(subscription, &[(11, 12, 1)], 12);
+    rig.push(subscription, &[(12, 13, 1)], 50);
+    assert!(rig.replica.is_redundant(), "one in another data centre may always be a little behind");
+    rig.step(Input::StreamLost { subscription });
+    assert!(!rig.replica.is_redundant(), "the next answer may make it copy anew");
+}
+
+#[test]
 fn an_observer_that_lags_sends_consumers_back() {
     let (mut rig, subscription) = observer(11);
     assert!(!serves(&rig), "it has never caught up");
