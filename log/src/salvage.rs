@@ -51,7 +51,8 @@ pub struct Salvage {
     /// Markers may be lost below this offset, see [`Log::forgotten`]. 0 unless the log has several holes, or some offsets are `unmarked`.
     /// A copy that is under way notices only a change, so it is above that of the damaged log, even if that takes it beyond the end.
     pub forgotten: u64,
-    /// A transaction may have begun in a hole, of this salvage or an earlier one, and ended in records that are lost after the end.
+    /// A transaction may have all its records in a hole, of this salvage or an earlier one, and its marker beyond the end. Even a known
+    /// end does not rule that out, because the replica may have been behind its leader.
     pub may_hide_transaction: bool,
     /// Offsets of transactions that stay open, although their marker may have been in a hole.
     pub open: Vec<Range<u64>>,
@@ -210,9 +211,11 @@ impl Transactions {
             // If the log ended before its last hole, a copy could go on from there, and would never meet it.
             found.offsets.end = found.offsets.end.max(last.end);
         }
-        // This makes a backup that is behind copy the log anew, and so costs it the records that were lost here.
         let last_hole = found.lost.iter().rfind(|hole| hole.end <= found.offsets.end);
-        found.may_hide_transaction = !found.is_end_known && (last_hole.is_some() || self.has_old_hole);
+        // Without the state file, the loss of the first segments leaves no hole.
+        let may_lack_start = !found.has_state && found.offsets.start > 0;
+        found.may_hide_transaction = last_hole.is_some() || self.has_old_hole || may_lack_start;
+        // This makes a backup that is behind copy the log anew, and so costs it the records that were lost here.
         let last_hole = last_hole.filter(|_| has_several || !found.unmarked.is_empty());
         found.forgotten = last_hole.map_or(0, |hole| hole.end.max(forgotten + 1));
     }

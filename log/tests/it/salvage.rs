@@ -346,21 +346,43 @@ fn a_copy_of_a_salvaged_log_forgets_more_once_it_is_compacted_that_far_and_an_or
     }
 }
 
+fn examined(disk: &MemStorage, dir: &Path) -> Salvage {
+    let storage: Arc<dyn Storage> = Arc::new(disk.clone());
+    DamagedFiles::open(&storage, dir).expect("it exists").examine().expect("it can be listed")
+}
+
+/// The leader may have gone on with the abort of producer 7, which this replica never got.
 #[test]
-fn an_unknown_end_may_hide_a_transaction_only_after_a_hole_which_may_be_from_an_earlier_salvage() {
+fn every_hole_may_hide_a_transaction_even_if_the_end_is_known_or_the_hole_is_from_an_earlier_salvage() {
     let may_hide = |disk: &MemStorage, dir: &Path| {
-        let storage: Arc<dyn Storage> = Arc::new(disk.clone());
-        let examine = || DamagedFiles::open(&storage, dir).expect("it exists").examine().expect("it can be listed");
-        assert!(!examine().may_hide_transaction, "the end is known");
+        let whole_end = examined(disk, dir);
         let file = disk.open(&dir.join(format!("{:020}.log", 0))).expect("it exists");
         file.write_at(0, &[0; SEGMENT_HEADER_BYTES as usize]).expect("there is room");
-        examine().may_hide_transaction
+        let lost_end = examined(disk, dir);
+        assert!(whole_end.is_end_known && !lost_end.is_end_known);
+        [whole_end.may_hide_transaction, lost_end.may_hide_transaction]
     };
     let steps = [(8, false), (8, true), (7, false), (9, false), (9, true)];
-    assert!(!may_hide(&damaged_transactions(&steps, &[]), &log_dir()));
+    assert_eq!(may_hide(&damaged_transactions(&steps, &[]), &log_dir()), [false; 2]);
     let disk = damaged_transactions(&steps, &[2]);
     salvaged(&disk);
-    assert!(may_hide(&disk, &log_dir()) && may_hide(&disk, Path::new("/data/new")));
+    assert_eq!([may_hide(&disk, &log_dir()), may_hide(&disk, Path::new("/data/new"))], [[true; 2]; 2]);
+}
+
+#[test]
+fn first_segments_that_are_gone_with_the_state_file_may_hide_a_transaction() {
+    let disk = disk();
+    let (mut log, _) = open(&disk, LogConfig::default());
+    for base in 0..2 {
+        log.roll().and_then(|_| log.append(base, &batch(base, 1, 1, 20, 7))).expect("there is room");
+    }
+    log.close_clean().expect("close");
+    let kept = log_dir().join(format!("{:020}.log", 1));
+    for file in disk.files_below(&log_dir()).expect("it exists").iter().filter(|file| **file != kept) {
+        disk.remove(file).expect("it exists");
+    }
+    let found = examined(&disk, &log_dir());
+    assert!(found.lost.is_empty() && found.may_hide_transaction, "{found:?}");
 }
 
 #[test]

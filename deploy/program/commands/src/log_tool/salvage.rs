@@ -105,10 +105,12 @@ fn print(found: &Salvage) {
         println!("that choice cannot be changed after --yes");
     } else if !found.is_end_known {
         println!("the end of the log is damaged or unfinished: later records may be LOST too");
-        if found.may_hide_transaction {
-            println!("so may the marker of a transaction of which only a mirror or a backup still has records");
-            println!("if the topic has transactions, have those copy it anew, or they may show aborted records");
-        }
+    }
+    if found.may_hide_transaction {
+        println!("a mirror or a backup that has records which this log has lost may lack their transaction's marker");
+        println!(
+            "if the topic has transactions, have those copy it anew, or they may show ABORTED records as committed"
+        );
     }
     if !found.has_state {
         println!(
