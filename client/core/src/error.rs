@@ -72,9 +72,6 @@ pub enum Error {
     LogTruncated { topic: String, partition: u32, offset: u64, diverged_at: Option<u64> },
     /// The leader has changed before the first batch, and has records before the starting point that cannot be compared with those of
     /// the first leader. No loss is known. Seek to `offset` to continue, or further back to read those records too.
-    ///
-    /// A consumer that has started at [`Start::Earliest`](crate::Start::Earliest), or at the first record of a time, looks that up
-    /// again instead.
     #[error(
         "{topic}/{partition}: a new leader has records before offset {offset} that cannot be compared with the former leader's; seek to that offset to continue, or further back to read them"
     )]

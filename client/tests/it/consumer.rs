@@ -209,20 +209,14 @@ async fn after_an_election_with_older_records(start: Start) -> (Watched, Consume
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_at_a_log_start_without_an_epoch_reads_the_older_records_of_the_next_leader() {
-    let (_fake, mut consumer) = after_an_election_with_older_records(Start::Earliest).await;
-    for offset in 0..100 {
-        assert_eq!(next(&mut consumer).await.offset, offset);
+async fn a_consumer_at_a_log_start_without_an_epoch_notices_older_records_before_it() {
+    for start in [Start::Earliest, Start::Latest] {
+        let (_fake, mut consumer) = after_an_election_with_older_records(start).await;
+        let error = next_error(&mut consumer).await;
+        assert!(matches!(error, Error::StartUnverified { offset: 50, .. }), "{error}");
+        consumer.seek("t", 0, Start::Offset(50));
+        assert_eq!(next(&mut consumer).await.offset, 50);
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_at_the_end_of_a_log_without_an_epoch_is_told_of_older_records_before_it() {
-    let (_fake, mut consumer) = after_an_election_with_older_records(Start::Latest).await;
-    let error = next_error(&mut consumer).await;
-    assert!(matches!(error, Error::StartUnverified { offset: 50, .. }), "{error}");
-    consumer.seek("t", 0, Start::Offset(50));
-    assert_eq!(next(&mut consumer).await.offset, 50);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,10 +3,7 @@
 //! The first fetch from a named offset *looks back*: it begins one record earlier, so that the answer which confirms the position
 //! also has its epoch. If a position is confirmed without an epoch, that is looked up at the same leader. Should another one take over
 //! first, only a record of the first leader's own epoch proves that their logs agree, and one of a later epoch that they differ.
-//!
-//! If neither is proven, a starting point that is the earliest record, or the first of a time, is looked up again at the new leader.
-//! Nothing has been returned yet, and the position only moves back, so no record is repeated or skipped. Any other position stops,
-//! because the application may have had the records before it, or not want them.
+//! If neither is proven, the partition stops as well: going on could skip records, and going back could repeat some.
 //!
 //! If the log starts at the position, looking back is refused. The consumer then asks for the log start before it fetches, since
 //! that answer also confirms the position and has its epoch at once.
@@ -21,8 +18,6 @@
 //! earlier epoch than its leader. A successor passes if its epochs fit both. Whether it has the very records that were deleted cannot
 //! be told, but they are older than the consumer's start, and were not in the log then.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
-
-use super::record::Start;
 
 /// Why a new leader's records before a position do not pass for those of the trusted one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,8 +54,6 @@ enum Step {
     LookingBack,
     /// That fetch was refused because the log starts at the position, so the leader has to be asked for its log start.
     AtLogStart,
-    /// A new leader has to be asked for this starting point.
-    Again(Start),
     /// The record before has to be looked up.
     Due,
     /// That lookup is unanswered.
@@ -89,11 +82,6 @@ impl EpochSearch {
     /// For a position that the leader in this epoch has named.
     pub(super) fn named_by(leader_epoch: u32) -> Self {
         Self { step: Step::Due, seen_in: Some(leader_epoch), ..Self::default() }
-    }
-
-    /// For a position whose starting point has to be looked up again.
-    pub(super) fn again(start: Start) -> Self {
-        Self { step: Step::Again(start), ..Self::default() }
     }
 
     /// Whether a leader has had the position in its log.
@@ -134,27 +122,14 @@ impl EpochSearch {
         self.step = Step::AtLogStart;
     }
 
-    /// The starting point that the leader has to be asked for before the next fetch.
-    pub(super) fn question(self) -> Option<Start> {
-        match self.step {
-            Step::AtLogStart => Some(Start::Earliest),
-            Step::Again(start) => Some(start),
-            _ => None,
-        }
+    /// Whether the leader has to be asked for its log start before the next fetch.
+    pub(super) fn needs_log_start(self) -> bool {
+        self.step == Step::AtLogStart
     }
 
-    /// Returns whether the offset that a leader has found may replace the position. A named offset never moves, and a starting point
-    /// that is looked up again only moves back. Otherwise the position is unconfirmed, and a fetch shows whether it was deleted.
-    pub(super) fn accepts_offset(&mut self, position: u64, found: Option<u64>) -> bool {
-        let is_accepted = match self.step {
-            Step::AtLogStart => found == Some(position),
-            Step::Again(_) => found.is_some_and(|found| found <= position),
-            _ => true,
-        };
-        if !is_accepted {
-            self.step = Step::Unseen;
-        }
-        is_accepted
+    /// The log does not start at the position any more, so that is still unconfirmed.
+    pub(super) fn forget_log_start(&mut self) {
+        self.step = Step::Unseen;
     }
 
     /// Whether the answer to a fetch without an epoch may be used. If not, a lookup is due.

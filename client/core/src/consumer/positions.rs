@@ -133,8 +133,6 @@ struct Position {
     asked_of: Option<Uuid>,
     /// A starting point whose offset is not known yet.
     start: Option<Start>,
-    /// The starting point, for as long as looking it up again could neither skip nor repeat a record.
-    origin: Option<Start>,
     /// Next offset to return.
     deliver: u64,
     /// Leader epoch of the batch before it.
@@ -198,16 +196,11 @@ impl Position {
         self.search.is_confirmed() && marks.log_start < self.fetch
     }
 
-    /// Returns the error with which the partition has to stop, unless its starting point is looked up again.
-    fn take_mismatch(&mut self, key: &Key, mismatch: Mismatch) -> Option<Error> {
+    fn mismatch_error(&self, key: &Key, mismatch: Mismatch) -> Error {
         let (topic, partition, offset) = (key.topic.to_string(), key.partition, self.fetch);
-        match (mismatch, self.origin) {
-            (Mismatch::Lost, _) => Some(Error::LogTruncated { topic, partition, offset, diverged_at: None }),
-            (Mismatch::Unproven, None) => Some(Error::StartUnverified { topic, partition, offset }),
-            (Mismatch::Unproven, Some(start)) => {
-                (self.search, self.last_epoch, self.deliver_epoch) = (EpochSearch::again(start), None, None);
-                None
-            }
+        match mismatch {
+            Mismatch::Lost => Error::LogTruncated { topic, partition, offset, diverged_at: None },
+            Mismatch::Unproven => Error::StartUnverified { topic, partition, offset },
         }
     }
 
@@ -269,7 +262,7 @@ impl Position {
                 let what = "the leader epoch is lower than that of the batch before";
                 return Err(BatchError::Record { index: 0, what });
             }
-            (self.fetch, self.origin) = (header.next_offset(), None);
+            self.fetch = header.next_offset();
             self.last_epoch = header.leader_epoch.or(self.last_epoch);
             let batch = if aborted.has(&header) { Bytes::new() } else { batch };
             self.queued += batch.len();
@@ -323,8 +316,7 @@ impl Positions {
             other => (Some(other), 0),
         };
         let (generation, deliver, fetch) = (self.next_generation, offset, offset);
-        let origin = start.filter(|start| *start != Start::Latest);
-        let position = Position { generation, topic, start, origin, deliver, fetch, ..Position::default() };
+        let position = Position { generation, topic, start, deliver, fetch, ..Position::default() };
         self.partitions.insert(key, Position { last_epoch: epoch, deliver_epoch: epoch, ..position });
     }
 
@@ -405,8 +397,9 @@ impl Positions {
                 State::Asked | State::Checking | State::Stopped => false,
             };
             let room = p.queued < self.settings.partition_bytes && self.queued < self.settings.queued_bytes;
-            let ask = match p.start.or(p.search.question()) {
+            let ask = match p.start {
                 Some(start) => Ask::Offset(start),
+                None if p.search.needs_log_start() => Ask::Offset(Start::Earliest),
                 None if room => Ask::Records { offset: p.fetch, last_epoch: p.epoch_to_check() },
                 None => return None,
             };
@@ -489,7 +482,9 @@ impl Positions {
         position.state = State::Ready;
         position.topic = position.asked_of;
         position.failures = 0;
-        if !position.search.accepts_offset(position.fetch, found.map(|found| found.offset)) {
+        // The answer must not move a named offset. If that was deleted meanwhile, the next fetch is refused.
+        if position.search.needs_log_start() && found.is_none_or(|start| start.offset != position.fetch) {
+            position.search.forget_log_start();
             return;
         }
         match found {
@@ -510,7 +505,7 @@ impl Positions {
                     Skipped { topic, partition, from, to: offset, log_start }
                 }));
             }
-            None => (position.start, position.origin) = (Some(Start::Latest), None),
+            None => position.start = Some(Start::Latest),
         }
     }
 
@@ -552,10 +547,9 @@ impl Positions {
         };
         let Some(position) = self.asked_for(lookup).filter(has_stayed) else { return };
         if let Some(mismatch) = position.search.mismatch(before, leader_epoch) {
-            // A fetch may be under way, whose answer must not be used.
-            position.generation = next_generation;
-            position.report = position.take_mismatch(&lookup.key, mismatch);
-            position.state = if position.report.is_some() { State::Stopped } else { State::Ready };
+            // A fetch may be under way, and must not start the partition again.
+            (position.state, position.generation) = (State::Stopped, next_generation);
+            position.report = Some(position.mismatch_error(&lookup.key, mismatch));
             return;
         }
         position.search.end_lookup(before, leader_epoch);
@@ -598,8 +592,8 @@ impl Positions {
             return;
         }
         if first_epoch(&bytes).is_some_and(|epoch| position.search.is_too_old(epoch)) {
-            position.report = position.take_mismatch(&work.key, Mismatch::Unproven);
-            position.state = if position.report.is_some() { State::Stopped } else { State::Ready };
+            position.state = State::Stopped;
+            position.report = Some(position.mismatch_error(&work.key, Mismatch::Unproven));
             return;
         }
         let before = position.queued;
@@ -631,7 +625,7 @@ impl Positions {
             ErrorCode::OffsetOutOfRange
                 if work.is_unchecked() && marks.is_some_and(|marks| position.has_shrunk(marks)) =>
             {
-                stop = position.take_mismatch(&work.key, Mismatch::Lost);
+                stop = Some(position.mismatch_error(&work.key, Mismatch::Lost));
             }
             _ if position.is_next_epoch_refused(&error, marks) => {
                 if marks.is_some_and(|marks| marks.log_start >= position.fetch) {
@@ -639,12 +633,14 @@ impl Positions {
                     position.search.end_lookup(Before::LogStart { next_epoch: None }, position.leader_epoch);
                 } else {
                     let is_lost = diverged_at(&error).is_some_and(|at| at < position.fetch);
-                    stop = position.take_mismatch(&work.key, if is_lost { Mismatch::Lost } else { Mismatch::Unproven });
+                    let mismatch = if is_lost { Mismatch::Lost } else { Mismatch::Unproven };
+                    stop = Some(position.mismatch_error(&work.key, mismatch));
                 }
             }
             ErrorCode::OffsetOutOfRange => match reset(work, &error, position.marks, settings.reset) {
                 Ok(start) => {
-                    (position.start, position.origin, position.last_epoch) = (Some(start), None, None);
+                    position.start = Some(start);
+                    position.last_epoch = None;
                     let (at, began) = (position.fetch, position.marks.log_start);
                     position.overtaken = (at < began).then_some((at, began));
                 }

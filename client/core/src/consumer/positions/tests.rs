@@ -4,8 +4,6 @@ use super::*;
 use proptest::prelude::*;
 use protocol::batch::{BatchBuilder, Compression, stamp};
 
-mod starting_again;
-
 const TOPIC: Uuid = Uuid::from_u128(7);
 
 pub(in crate::consumer) fn settings() -> Settings {
