@@ -121,7 +121,8 @@ pub enum Effect {
         start: u64,
         /// Tombstones below this offset may be gone in the copy.
         forgotten: u64,
-        /// Keep the old log until the copy is in sync.
+        /// The old log has to be kept until the copy is in sync, because too few others have its records. Otherwise it is
+        /// kept if there is room.
         keep_aside: bool,
         /// The offset from which an unclean election overruled records that this replica held as committed. Keep those
         /// records aside, as for `Truncate`.

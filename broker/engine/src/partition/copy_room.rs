@@ -1,7 +1,7 @@
-//! Decides when a log may be copied anew. The [former log](super::former) stays during the copy, so the disk needs room for both.
+//! Decides whether the disk has room to keep a [former log](super::former) that the partition can do without.
 //!
-//! A broker that returns after a long time copies all its compacted partitions. They take turns as far as the free space demands, so
-//! that they do not fill the disk with copies of which none can finish. A replica that waits keeps its log as it is.
+//! A broker that returns after a long time copies all its compacted partitions at once. Each copy earmarks the room that it has yet to
+//! fill, so that they do not all count on the same free space. No copy waits: its records matter more than the outdated ones.
 
 use log::Log;
 use log::data_dir::{DataDir, Earmark};
@@ -10,24 +10,9 @@ use std::path::Path;
 use super::Partition;
 use super::strays::room;
 
-#[derive(Debug, Default)]
-pub(super) struct CopyRoom {
-    /// The size of the former log, which is the best guess for that of its copy.
-    earmark: Option<Earmark>,
-    /// The wait for room has been logged.
-    is_awaited: bool,
-}
-
-impl CopyRoom {
-    /// Earmarks what is left of a copy that began before the log was opened.
-    pub(super) fn of(log: &Log, data: &DataDir) -> Self {
-        let left = log.former().map(|former| size_of(data, &former).saturating_sub(log.size_bytes()));
-        Self { earmark: left.map(|bytes| data.earmark(bytes)), is_awaited: false }
-    }
-
-    pub(super) fn release(&mut self) {
-        self.earmark = None;
-    }
+/// For what is left of a copy, if one is under way. The size of the former log is the best guess for that of its copy.
+pub(super) fn earmark_rest(log: &Log, data: &DataDir) -> Option<Earmark> {
+    log.former().map(|former| data.earmark(size_of(data, &former).saturating_sub(log.size_bytes())))
 }
 
 /// Files that cannot be read are left out, since this is only an estimate.
@@ -37,24 +22,20 @@ fn size_of(data: &DataDir, dir: &Path) -> u64 {
 }
 
 impl Partition {
-    /// Earmarks the room for a copy of this log. False: the copy has to wait. One that the partition needs begins in any case, since it
-    /// may be smaller than the old log.
-    pub(super) fn find_room_for_copy(&mut self) -> bool {
+    /// Whether this log is kept while it is copied anew. If so, this earmarks the room for the copy.
+    pub(super) fn keeps_during_copy(&mut self, is_needed: bool) -> bool {
         // A copy that begins again has its earmark already.
         if self.log.former().is_some() {
             return true;
         }
         let bytes = self.log.size_bytes();
-        self.copy_room.earmark = Some(self.data.earmark(bytes));
-        let fits = || room(&self.data).is_ok_and(|room| self.data.earmarked() <= room);
-        let may_begin = bytes == 0 || !self.replica.can_be_spared() || fits();
-        let was_awaited = std::mem::replace(&mut self.copy_room.is_awaited, !may_begin);
-        if !may_begin {
-            self.copy_room.release();
-            if !was_awaited {
-                tracing::warn!(partition = %self.at, bytes, "no room to copy the log anew beside the old one: the replica waits");
-            }
+        // Taken first, because other shards may be deciding too.
+        self.copy_room = Some(self.data.earmark(bytes));
+        let is_kept = is_needed || bytes == 0 || room(&self.data).is_ok_and(|room| self.data.earmarked() <= room);
+        if !is_kept {
+            self.copy_room = None;
+            tracing::warn!(partition = %self.at, bytes, "no room to keep the old log during its copy: it is deleted");
         }
-        may_begin
+        is_kept
     }
 }

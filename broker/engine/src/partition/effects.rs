@@ -27,11 +27,9 @@ impl Partition {
                 return self.reset(start, Truncation::All, keep_aside, out);
             }
             Effect::ResetForCopy { start, forgotten, keep_aside, overruled } => {
-                // A log that is set aside as a whole never gives its room back, so there are no turns to take.
-                let takes_turn = keep_aside && overruled != Some(self.log.start_offset());
-                if takes_turn && !self.find_room_for_copy() {
-                    return Ok(Some(Input::TruncationFailed));
-                }
+                // A log that is set aside as a whole is kept in any case.
+                let is_set_aside = overruled == Some(self.log.start_offset());
+                let keep_aside = if is_set_aside { keep_aside } else { self.keeps_during_copy(keep_aside) };
                 return self.reset(start, Truncation::ForCopy { forgotten, overruled }, keep_aside, out);
             }
             Effect::AdvanceStart { to } => return self.advance_start(to).map(Some),

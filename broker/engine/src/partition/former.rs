@@ -57,6 +57,11 @@ impl Agreement {
     }
 }
 
+/// Whether the former log is kept for a copy, and not left by an interrupted rewind.
+pub(super) fn is_kept_for_copy(log: &Log, data: &DataDir) -> bool {
+    log::inspect::durable_page(data.storage(), log.dir(), AGREEMENT_PAGE).is_ok_and(|page| page.is_some())
+}
+
 /// Claims the former log that the next reset leaves.
 pub(super) fn claim(log: &mut Log, kept_from: u64, reported_from: u64, label: Label) -> Result<(), LogError> {
     log.sync()?;
@@ -201,19 +206,18 @@ impl super::Partition {
                 other => other?,
             }
         }
-        if self.log.former().is_none() {
-            self.copy_room.release();
-        }
+        self.copy_room = super::copy_room::earmark_rest(&self.log, &self.data);
         Ok(())
     }
 
     /// Before another copy, lets this log take the place of its former one if it has all keys of that, with the same or later values.
     /// It may have been in the ISR, and the reset would otherwise delete it.
     pub(super) fn delete_outdated_former(&mut self) -> Result<(), LogError> {
-        if self.log.former().is_none() || !self.replica.has_all_values() {
+        let end = self.log.end_offset();
+        // A leader of release 0.3 names no basis, so only what it has forgotten shows that a copy is unfinished.
+        if self.log.former().is_none() || !self.replica.has_all_values() || end < self.log.forgotten() {
             return Ok(());
         }
-        let end = self.log.end_offset();
         if Agreement::of(&self.log, &self.data)?.is_some_and(|agreement| end < agreement.offsets.end) {
             return Ok(());
         }

@@ -42,7 +42,7 @@ pub mod unknown_outcomes;
 mod writing;
 
 use bytes::Bytes;
-use log::data_dir::DataDir;
+use log::data_dir::{DataDir, Earmark};
 use log::retention::{self, Arrival, RetentionLimits};
 use log::{HeaderTimes, Log, LogConfig, LogError};
 use protocol::batch::Parts;
@@ -62,7 +62,6 @@ use broker_replica::input::{Input, IsrOutcome, Produce};
 use broker_replica::producers::Producers;
 use broker_replica::{Checkpoint, Identity, Now, RecoveredLog, Replica, RoleName};
 use compaction::CompactionState;
-use copy_room::CopyRoom;
 use damage::RepairWait;
 use flush::FlushState;
 use holding::Keeps;
@@ -123,7 +122,8 @@ pub struct Partition {
     /// The last stable offset that readers were told of.
     stable: u64,
     compaction: CompactionState,
-    copy_room: CopyRoom,
+    /// The room that a copy of this log has yet to fill, while its former log is kept.
+    copy_room: Option<Earmark>,
     open_transaction: OpenTransaction,
     writing: WritingState,
     keeps: Keeps,
@@ -173,7 +173,7 @@ impl Partition {
             at,
             slot,
             replica,
-            copy_room: CopyRoom::of(&log, &data),
+            copy_room: copy_room::earmark_rest(&log, &data),
             log,
             data,
             effects: VecDeque::new(),

@@ -147,6 +147,24 @@ impl Partition {
         CutStep::Uncut(progress)
     }
 
+    /// Sets aside what the former log has beyond the rewind, since that log would be deleted like that of a finished copy. All of it
+    /// counts if an earlier attempt has left it, or if this log is about to take its place.
+    fn rewind_former(&mut self, to: RewindTo, aside: &Path, label: set_aside::Label) -> Result<(), LogError> {
+        let Some(former) = self.log.former() else { return Ok(()) };
+        let shared_end = match to {
+            RewindTo::End(end) if end >= self.log.start_offset() && former::is_kept_for_copy(&self.log, &self.data) => {
+                Some(end)
+            }
+            _ => None,
+        };
+        let offsets = former::trim(&self.data, &former, 0)?;
+        if shared_end.is_some_and(|end| offsets.end <= end) {
+            return Ok(());
+        }
+        let lost = offsets.start.max(shared_end.unwrap_or(0))..offsets.end;
+        former::move_aside(&mut self.log, &self.data, self.at, aside, &lost, label)
+    }
+
     /// None: a part of the tail is still to be copied.
     fn rewind_log(&mut self, rewinding: &mut Rewinding) -> Result<Option<RewoundLog>, LogError> {
         let RewindOrder { to, provenance, is_reported } = rewinding.order;
@@ -161,11 +179,7 @@ impl Partition {
         // What is kept aside has its offsets in its name, so a second attempt has to find the same ones.
         self.log.sync()?;
         self.settle_former()?;
-        // An earlier attempt may have left a former log. It would be deleted like that of a finished copy.
-        if let Some(former) = self.log.former() {
-            let offsets = former::trim(&self.data, &former, 0)?;
-            former::move_aside(&mut self.log, &self.data, self.at, &aside, &offsets, label)?;
-        }
+        self.rewind_former(to, &aside, label)?;
         if let (RewindTo::End(end), true) = (to, is_reported)
             && !self.keep_lost_commits(&mut rewinding.lost_commits, end)?
         {

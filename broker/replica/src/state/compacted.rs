@@ -33,11 +33,6 @@ impl Replica {
         view.isr.len() > 1 && (view.isr.contains(&me) || (view.is_observer(me) && has_caught_up))
     }
 
-    /// For a replica outside the ISR: whether that has several members, and meets the durability rule.
-    pub fn can_be_spared(&self) -> bool {
-        self.view().is_some_and(|view| view.isr.len() > 1 && view.satisfies(&view.isr))
-    }
-
     /// All followers of this replica that are subscribed have the tombstones below this offset.
     pub fn replicated_to(&self) -> u64 {
         match &self.role {

@@ -360,8 +360,7 @@ impl Following {
         to > own.log.start || (to == own.log.start && knows_epoch && keeps_epochs)
     }
 
-    /// Resets the log, in order to copy a leader's log that has forgotten tombstones below `forgotten`. The old log is kept
-    /// meanwhile, however many others have its records: they may all be lost before the copy is done.
+    /// Resets the log, in order to copy a leader's log that has forgotten tombstones below `forgotten`.
     fn copy_anew(
         &mut self,
         start: u64,
@@ -372,7 +371,8 @@ impl Following {
     ) -> Option<LogOp> {
         own.log.request_saves(true, effects);
         self.phase = Phase::Truncating;
-        effects.push(Effect::ResetForCopy { start, forgotten, keep_aside: true, overruled });
+        let keep_aside = self.view.isr.len() < 2 || !self.view.satisfies(&self.view.isr);
+        effects.push(Effect::ResetForCopy { start, forgotten, keep_aside, overruled });
         Some(LogOp::Truncate { reset: true, forgotten })
     }
 

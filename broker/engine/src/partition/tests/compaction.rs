@@ -564,24 +564,28 @@ fn an_old_log_is_set_aside_if_the_whole_isr_is_lost_during_its_copy() {
 }
 
 #[test]
-fn a_copy_that_is_not_needed_waits_until_other_copies_have_left_room_for_it() {
+fn an_old_log_that_is_not_needed_is_deleted_if_other_copies_leave_no_room_for_it() {
     let mut trio = Trio::outdated_3();
-    let (old, node) = (trio.log(3), &trio.nodes[&BrokerId(3)]);
+    let node = &trio.nodes[&BrokerId(3)];
     node.storage.set_free_space(1 << 30);
     let other_copy = node.partition.data.earmark((1 << 30) - crate::limits::DISK_FLOOR_BYTES);
-    trio.return_3();
-    trio.settle();
-    assert!(trio.log(3) == old && !trio.is_in_sync(3));
+    trio.begin_copy_on_3();
     drop(other_copy);
-    assert_eq!(trio.earmarked(3), 0, "one that waits holds nobody up");
-    trio.wait(broker_replica::limits::NO_ROOM_PAUSE_MS);
-    assert_eq!((trio.is_in_sync(3), trio.earmarked(3)), (true, old.2.len() as u64));
+    assert_eq!((trio.former_end(3), trio.earmarked(3)), (None, 0));
+}
+
+#[test]
+fn a_copy_holds_its_room_until_it_is_done() {
+    let mut trio = Trio::outdated_3();
+    let bytes = trio.log(3).2.len() as u64;
+    trio.begin_copy_on_3();
+    assert_eq!(trio.earmarked(3), bytes);
     trio.finish_copy(3);
     assert_eq!((trio.earmarked(3), trio.kept(3)), (0, (0, 0)));
 }
 
 #[test]
-fn a_copy_that_the_partition_needs_does_not_wait_for_room() {
+fn an_old_log_that_the_partition_needs_is_kept_without_room() {
     let mut trio = Trio::outdated_3();
     let node = &trio.nodes[&BrokerId(3)];
     node.storage.set_free_space(1 << 30);

@@ -197,6 +197,24 @@ fn what_a_resync_has_ordered_is_reported_though_the_rewind_comes_after_its_end()
 }
 
 #[test]
+fn a_resync_reports_only_the_lost_part_of_an_old_log_that_is_kept_for_a_copy() {
+    for (end, reported) in [(20, 0), (6, 14)] {
+        let mut trio = Trio::filled();
+        trio.put_to_sleep(2);
+        trio.with(2, |p, _, _| {
+            let agreement = super::super::former::Agreement { epoch: LeaderEpoch(1), offsets: 0..20 };
+            agreement.store(&mut p.log).expect("room");
+            p.log.set_aside_for_copy(0, 0).expect("room");
+        });
+        trio.power_cycle(2);
+        trio.link(|link| link.state = LinkState::Resyncing);
+        trio.rewind_to(RewindTo::End(end));
+        let is_kept = trio.with(2, |p, _, _| p.log.former().is_some());
+        assert_eq!((trio.kept(2), is_kept), ((reported, 0), reported == 0), "to {end}");
+    }
+}
+
+#[test]
 fn a_rewind_below_the_log_start_sets_the_whole_log_aside_and_a_resync_reports_it() {
     let mut trio = Trio::filled();
     trio.with(1, |p, now, out| p.step(Input::Retain { upto: 12 }, now, out));

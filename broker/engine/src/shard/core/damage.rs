@@ -198,13 +198,14 @@ impl<Io: CoreIo> ShardCore<Io> {
         order.is_some_and(|order| order.is_reported)
     }
 
-    /// Like [`Self::is_missed`]. The log was kept because too few others had its records, so it waits until the next copy is in sync.
+    /// Like [`Self::is_missed`]. The others may all be lost before the next copy is in sync, so the log waits until then.
     fn is_orphan_missed(&self, orphan: &Orphan) -> Option<bool> {
         let epoch = orphan.agreement.epoch;
         let is_missed = self.is_missed(orphan.at, epoch, age::of_epoch);
         let Some(state) = self.image.topics.partition(orphan.at) else { return is_missed };
         // An observer never joins the ISR, unless it is promoted.
-        let is_needed = state.is_electable(self.me) || (state.observers.contains(&self.me) && state.isr.len() < 2);
+        let is_behind = || self.partition(orphan.at).is_none_or(|partition| !partition.replica().is_redundant());
+        let is_needed = state.is_electable(self.me) || (state.observers.contains(&self.me) && is_behind());
         let is_copying = is_needed && state.leader.is_some() && !state.isr.contains(&self.me);
         is_missed.filter(|_| !is_copying)
     }

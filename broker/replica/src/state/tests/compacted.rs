@@ -135,7 +135,7 @@ fn a_follower_copies_anew_and_remembers_what_the_copy_lacks() {
     assert_eq!((again.log_end, again.forgotten), (10, 0), "nothing has changed");
     let effects = rig.step(Input::Answered { subscription: again.subscription, answer });
     let reset = Effect::ResetForCopy { start: 3, forgotten: 300, keep_aside: true, overruled: None };
-    assert!(effects.contains(&reset), "{effects:?}");
+    assert!(effects.contains(&reset), "only the leader has the records as well: {effects:?}");
     let again = subscribed(&effects).expect("with an empty log");
     assert_eq!((again.log_start, again.log_end, again.last_epoch, again.forgotten), (3, 3, None, 300));
 
@@ -263,7 +263,7 @@ fn a_follower_that_has_missed_a_salvage_sets_its_whole_log_aside() {
         let outside = PartitionView { isr: [TWO, THREE].into(), ..compacted(following(TWO, 5)) };
         let subscription = subscribed(&rig.assign(outside)).expect("it subscribes").subscription;
         let effects = rig.step(Input::Answered { subscription, answer });
-        let reset = Effect::ResetForCopy { start: 0, forgotten: 20, keep_aside: true, overruled: Some(0) };
+        let reset = Effect::ResetForCopy { start: 0, forgotten: 20, keep_aside: false, overruled: Some(0) };
         assert!(effects.contains(&reset), "{what}: {effects:?}");
     }
 }
