@@ -2,6 +2,7 @@
 //!
 //! * A cut leaves the window only if it is too old both by the store's clock and by the time that archivists have run, counted back from the
 //!   newest complete cut. So neither a wrong clock nor a stopped backup shortens the window, and nothing that a broker writes does.
+//!   If later cuts are written but none is complete, it warns and says how much longer erased records stay.
 //! * The pin of a restore also lapses only by both clocks.
 //! * The floor is written before anything is deleted, and the pins are read after that. An interrupted expiry leaves only garbage.
 //! * `copy` brings pins for cuts below the floor. It writes the pin and then looks for the objects, and expiry deletes and then reads the
@@ -14,11 +15,11 @@
 use crate::calls::concurrently;
 use crate::error::{ArchiveError, Result, tolerate};
 use crate::history::Archive;
-use crate::limits::{CALLS_IN_FLIGHT, WARNINGS_MAX};
+use crate::limits::{CALLS_IN_FLIGHT, STALLED_WINDOW_CUTS, STALLED_WINDOW_MS, WARNINGS_MAX};
 use crate::listing::{Listed, Lister, Order};
 use crate::names::Kind;
 use crate::pb;
-use crate::rows::label;
+use crate::rows::{label, time_text};
 use crate::store::Entry;
 use crate::walk::{Amount, OnProgress, Step, Subject, Walk};
 use crate::witnesses::Pinning;
@@ -28,6 +29,7 @@ use protocol::rpc::pb::backup::v1::CutLabel;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expiry {
@@ -116,6 +118,26 @@ impl Needed {
     }
 }
 
+/// Says what it costs that the window counts from this complete cut, if that is far behind the newest.
+fn stall_warning(complete: Option<&pb::Cut>, newest: &pb::Cut) -> Option<String> {
+    let (number, elapsed_ms) = complete.map_or((0, 0), |cut| (cut.number, cut.elapsed_ms));
+    let stalled_ms = newest.elapsed_ms.saturating_sub(elapsed_ms);
+    if stalled_ms < STALLED_WINDOW_MS || newest.number.saturating_sub(number) <= STALLED_WINDOW_CUTS {
+        return None;
+    }
+    let span = humantime::format_duration(Duration::from_secs(stalled_ms / 1_000));
+    let cost = match complete {
+        Some(cut) => format!(
+            "the window counts from cut {number} at {}, because no later one is complete, so erased records stay {span} longer",
+            time_text(cut.time_ms)
+        ),
+        None => format!("no cut of the history's {span} is complete, so nothing expires and erased records stay"),
+    };
+    let cause =
+        newest.inexact.as_ref().map_or("`seawall backup status` says what is lacking", |inexact| &inexact.reason);
+    Some(format!("{cost}; {cause}"))
+}
+
 impl Archive {
     pub async fn expire(&self, expiry: &Expiry, progress: OnProgress<'_>) -> Result<Expired> {
         self.cross_checked().delete_unneeded(expiry, progress).await
@@ -125,12 +147,14 @@ impl Archive {
         let old_floor = self.floor().await?;
         let newest = self.readable_cut(self.newest_cut().await?.unwrap_or(0)).await?.map(|stored| stored.cut);
         let newest = newest.unwrap_or_default();
-        let new_floor = self.find_floor(old_floor, newest.complete, expiry.keep_ms).await?;
+        let complete = self.readable_cut(newest.complete).await?.map(|stored| Box::new(stored.cut));
+        let new_floor = self.find_floor(old_floor, complete.as_deref(), expiry.keep_ms).await?;
         let floor = new_floor.unwrap_or(old_floor);
         if floor > old_floor && !expiry.is_dry_run {
             self.write_floor(floor).await?;
         }
         let mut needed = Needed { warnings: self.witness_pins(expiry, old_floor).await?, ..Needed::default() };
+        needed.warnings.extend(stall_warning(complete.as_deref(), &newest));
         let (mut small, mut pinned) = self.judge_small_objects(floor, &newest, &mut needed).await?;
         let mut spared = None;
         if new_floor.is_some() {
@@ -177,8 +201,8 @@ impl Archive {
     }
 
     /// The full cut at which the window begins. None unless the present floor is old enough, since a broker could have written that.
-    async fn find_floor(&self, old_floor: u64, complete: u64, keep_ms: u64) -> Result<Option<u64>> {
-        let Some(reference) = self.readable_cut(complete).await?.map(|stored| stored.cut) else { return Ok(None) };
+    async fn find_floor(&self, old_floor: u64, complete: Option<&pb::Cut>, keep_ms: u64) -> Result<Option<u64>> {
+        let Some(reference) = complete else { return Ok(None) };
         let stored_ms = self.describe(&self.names().cut(reference.number)).await?.created_ms;
         let (mut low, mut high, mut last_too_old) = (old_floor, reference.number, None);
         while low < high {

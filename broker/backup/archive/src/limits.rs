@@ -83,6 +83,13 @@ pub const FINDINGS_MAX: usize = 10_000;
 /// Warnings about damaged objects in one answer. `verify` lists the others.
 pub const WARNINGS_MAX: usize = 10;
 
+/// An expiry warns if its window is longer by this much for want of a complete cut, ms. Uploads and elections take far less.
+pub const STALLED_WINDOW_MS: u64 = 3_600_000;
+
+/// Cuts by which the complete one may trail the newest without that warning, however rare they are. A cut names only earlier ones, and
+/// those may need its uploads.
+pub const STALLED_WINDOW_CUTS: u64 = 2;
+
 /// Cuts in one listing: fourteen hours at the default interval. Each takes a request.
 pub const LISTED_CUTS_MAX: u64 = 10_000;
 

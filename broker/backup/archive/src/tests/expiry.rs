@@ -4,6 +4,7 @@ use super::*;
 use crate::Host;
 use crate::testing::batch;
 use futures_util::future::join;
+use protocol::rpc::pb::cuts::v1::Inexact;
 
 /// With 40 cuts, the window then begins at cut 29.
 const KEEP_MS: u64 = 10_000;
@@ -247,6 +248,26 @@ fn no_single_clock_no_stalled_backup_and_no_forged_floor_shortens_the_window() {
         story.cut(true);
     }
     assert_eq!(expire(&story.scribe.archive, KEEP_MS).unwrap().floor, 29, "cut 40 is the newest complete one");
+}
+
+#[test]
+fn an_expiry_says_how_much_longer_erased_records_stay_while_no_cut_is_complete() {
+    for (complete, cost) in [(40, "cut 40 at 1970-01-01T00:00:40.000Z"), (0, "nothing expires")] {
+        let mut story = Story::long(complete);
+        story.scribe.extra_elapsed_ms = 2 * crate::limits::STALLED_WINDOW_MS;
+        let mut warnings = Vec::new();
+        for _ in 0..3 {
+            assert_eq!(warnings, [""; 0], "cuts may just be rare");
+            story.scribe.inexact = Some(Inexact { reason: "no leader".to_owned(), ..Default::default() });
+            story.cut(false);
+            warnings = expire(&story.scribe.archive, KEEP_MS).unwrap().warnings;
+        }
+        let said = warnings.concat();
+        assert!([cost, "2h 3s", "no leader"].iter().all(|words| said.contains(words)), "{said}");
+
+        story.go_on(2);
+        assert_eq!(expire(&story.scribe.archive, KEEP_MS).unwrap().warnings, [""; 0]);
+    }
 }
 
 #[test]
