@@ -208,7 +208,9 @@ fn a_resync_reports_only_the_lost_part_of_an_old_log_that_is_kept_for_a_copy() {
         });
         trio.power_cycle(2);
         trio.link(|link| link.state = LinkState::Resyncing);
-        trio.rewind_to(RewindTo::End(end));
+        trio.order(RewindTo::End(end));
+        while trio.with(2, |p, now, out| p.rewind(now, out)) == RewindProgress::Working {}
+        assert_eq!(trio.with(2, |p, _, _| p.log.provenance().rewinds), 1);
         let is_kept = trio.with(2, |p, _, _| p.log.former().is_some());
         assert_eq!((trio.kept(2), is_kept), ((reported, 0), reported == 0), "to {end}");
     }

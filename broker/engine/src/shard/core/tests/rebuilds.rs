@@ -241,7 +241,7 @@ fn a_waiting_replica_does_not_retire_before_the_election_that_it_stands_back_fro
     node.run(0);
     node.run(10 * REPAIR_PATIENCE_MS);
     node.assert_waits(5);
-    change(&mut node.core, elect(2));
+    change(&mut node.core, PartitionChange { isr: Some(vec![BrokerId(2)]), elr: Some(Vec::new()), ..elect(2) });
     node.run(11 * REPAIR_PATIENCE_MS);
     assert!(node.partition().is_retired());
 }
