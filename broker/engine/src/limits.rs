@@ -124,6 +124,9 @@ pub const TIMES_CHECK_STEP_BYTES: u64 = 4 << 20;
 /// Free bytes below which produced records are refused; with twice as many they are taken again. Leaves
 /// room for writes under way and for metadata.
 pub const DISK_FLOOR_BYTES: u64 = 128 << 20;
+
+/// With less free space, a replica deletes an old log that it has kept during a copy without need. That is before producers are refused.
+pub const FORMER_LOG_FLOOR_BYTES: u64 = 2 * DISK_FLOOR_BYTES;
 /// Records up to this size are copied aside even below that floor. The cut that follows frees at least as much.
 pub const SMALL_COPY_BYTES: u64 = DISK_FLOOR_BYTES / 8;
 /// Free bytes below which followers refuse records. When all disks fill up together, they can still copy what their

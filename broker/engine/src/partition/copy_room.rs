@@ -9,6 +9,7 @@ use std::path::Path;
 
 use super::Partition;
 use super::strays::room;
+use crate::limits::FORMER_LOG_FLOOR_BYTES;
 
 /// For what is left of a copy, if one is under way. The size of the former log is the best guess for that of its copy.
 pub(super) fn earmark_rest(log: &Log, data: &DataDir) -> Option<Earmark> {
@@ -22,12 +23,15 @@ fn size_of(data: &DataDir, dir: &Path) -> u64 {
 }
 
 impl Partition {
+    /// Whether the former log has to make way, because the copy or other logs have grown until producers are about to be refused.
+    pub(super) fn is_former_in_the_way(&self) -> bool {
+        self.log.former().is_some()
+            && self.replica.can_be_spared()
+            && self.data.free_space().is_ok_and(|free| free < FORMER_LOG_FLOOR_BYTES)
+    }
+
     /// Whether this log is kept while it is copied anew. If so, this earmarks the room for the copy.
     pub(super) fn keeps_during_copy(&mut self, is_needed: bool) -> bool {
-        // A copy that begins again has its earmark already.
-        if self.log.former().is_some() {
-            return true;
-        }
         let bytes = self.log.size_bytes();
         // Taken first, because other shards may be deciding too.
         self.copy_room = Some(self.data.earmark(bytes));

@@ -3,7 +3,8 @@
 //!
 //! Invariant: a former log is deleted once its replacement is in sync, unless a durable page has *claimed* it for the strays, or an
 //! election or a recovery during the copy may have lost some of its records. Then it is compared like a [moved log](super::moved_logs).
-//! The same holds if its replacement is found damaged; see [`super::orphans`].
+//! The same holds if its replacement is found damaged; see [`super::orphans`]. One that the partition can do without is deleted earlier
+//! if the disk [lacks room](super::copy_room).
 
 use log::data_dir::DataDir;
 use log::{Log, LogConfig, LogError};
@@ -197,10 +198,11 @@ impl super::Partition {
         }
     }
 
-    /// Removes the former log that a fresh copy of the leader's log has replaced, once that copy is in sync. On a full disk, a later
-    /// call tries again.
+    /// Removes the former log that a fresh copy of the leader's log has replaced, once that copy is in sync or needs the room. On a
+    /// full disk, a later call tries again.
     pub(super) fn remove_former(&mut self) -> Result<(), LogError> {
-        if try_settling(&mut self.log, &self.data, self.at)? && self.replica.is_redundant() {
+        let is_settled = try_settling(&mut self.log, &self.data, self.at)?;
+        if is_settled && (self.replica.is_redundant() || self.is_former_in_the_way()) {
             match self.keep_former_in_doubt().and_then(|()| self.delete_former()) {
                 Err(error) if error.shortage().is_some() => {}
                 other => other?,

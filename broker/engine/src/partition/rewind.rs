@@ -148,13 +148,14 @@ impl Partition {
     }
 
     /// Sets aside what the former log has beyond the rewind, since that log would be deleted like that of a finished copy. All of it
-    /// counts if an earlier attempt has left it, or if this log is about to take its place.
+    /// counts if an earlier attempt has left it, if the cluster may have lost earlier records too, or if this log is to take its place.
     fn rewind_former(&mut self, to: RewindTo, aside: &Path, label: set_aside::Label) -> Result<(), LogError> {
         let Some(former) = self.log.former() else { return Ok(()) };
+        let is_shared = former::is_kept_for_copy(&self.log, &self.data)
+            && former::Agreement::of(&self.log, &self.data)?
+                .is_some_and(|agreement| self.replica.has_lost_nothing_since(agreement.epoch));
         let shared_end = match to {
-            RewindTo::End(end) if end >= self.log.start_offset() && former::is_kept_for_copy(&self.log, &self.data) => {
-                Some(end)
-            }
+            RewindTo::End(end) if is_shared && end >= self.log.start_offset() => Some(end),
             _ => None,
         };
         let offsets = former::trim(&self.data, &former, 0)?;

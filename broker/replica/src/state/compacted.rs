@@ -33,6 +33,13 @@ impl Replica {
         view.isr.len() > 1 && (view.isr.contains(&me) || (view.is_observer(me) && has_caught_up))
     }
 
+    /// Whether this replica follows an ISR that does without it: that has several members, and meets the durability rule.
+    pub fn can_be_spared(&self) -> bool {
+        let Role::Follower(following) = &self.role else { return false };
+        let view = &following.view;
+        !view.isr.contains(&self.own.id.me) && view.isr.len() > 1 && view.satisfies(&view.isr)
+    }
+
     /// All followers of this replica that are subscribed have the tombstones below this offset.
     pub fn replicated_to(&self) -> u64 {
         match &self.role {

@@ -459,6 +459,11 @@ impl Replica {
         self.view().is_some_and(|view| view.may_lack(epoch) || view.predates_unclean(epoch))
     }
 
+    /// Whether no election or recovery can have lost records since this epoch, even while the cluster owned what it now mirrors.
+    pub fn has_lost_nothing_since(&self, epoch: LeaderEpoch) -> bool {
+        self.view().is_some_and(|view| view.unclean.epoch <= Some(epoch) && !view.may_lack(epoch))
+    }
+
     /// An earlier process has kept this agreement.
     pub fn recall_agreement(&mut self, epoch: Option<LeaderEpoch>) {
         self.own.agreed_in = self.own.agreed_in.max(epoch);

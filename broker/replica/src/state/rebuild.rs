@@ -1,7 +1,7 @@
 //! A replica whose producers and transactions cannot be derived from its log until a damaged batch is mended.
 //!
 //! Invariant: it neither leads, follows nor rewinds, so nothing is decided, served or deleted without them. While nobody leads, it reports
-//! its log end, so that an election does not overlook its records. It does not if it could be elected in place of a member of the ISR or ELR.
+//! its log end only if the ISR and ELR have no other member.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::{Replica, Role};

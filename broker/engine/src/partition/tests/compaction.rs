@@ -575,6 +575,19 @@ fn an_old_log_that_is_not_needed_is_deleted_if_other_copies_leave_no_room_for_it
 }
 
 #[test]
+fn an_old_log_makes_way_on_a_disk_that_fills_up_unless_the_partition_needs_it() {
+    for (min_replicas, kept_end) in [(2, None), (3, Some(2))] {
+        let mut trio = Trio::outdated_3();
+        trio.commit(|view| view.rule.min_replicas = min_replicas);
+        trio.begin_copy_on_3();
+        assert_eq!(trio.former_end(3), Some(2));
+        trio.nodes[&BrokerId(3)].storage.set_free_space(crate::limits::DISK_FLOOR_BYTES);
+        trio.with(3, |p, _, _| p.remove_former()).expect("a sound disk");
+        assert_eq!(trio.former_end(3), kept_end);
+    }
+}
+
+#[test]
 fn a_copy_holds_its_room_until_it_is_done() {
     let mut trio = Trio::outdated_3();
     let bytes = trio.log(3).2.len() as u64;

@@ -198,7 +198,7 @@ fn what_a_resync_has_ordered_is_reported_though_the_rewind_comes_after_its_end()
 
 #[test]
 fn a_resync_reports_only_the_lost_part_of_an_old_log_that_is_kept_for_a_copy() {
-    for (end, reported) in [(20, 0), (6, 14)] {
+    for (end, is_after_unclean_election, reported) in [(20, false, 0), (6, false, 14), (20, true, 20)] {
         let mut trio = Trio::filled();
         trio.put_to_sleep(2);
         trio.with(2, |p, _, _| {
@@ -208,6 +208,7 @@ fn a_resync_reports_only_the_lost_part_of_an_old_log_that_is_kept_for_a_copy() {
         });
         trio.power_cycle(2);
         trio.link(|link| link.state = LinkState::Resyncing);
+        trio.commit(|view| view.unclean.epoch = is_after_unclean_election.then_some(view.leader_epoch));
         trio.order(RewindTo::End(end));
         while trio.with(2, |p, now, out| p.rewind(now, out)) == RewindProgress::Working {}
         assert_eq!(trio.with(2, |p, _, _| p.log.provenance().rewinds), 1);

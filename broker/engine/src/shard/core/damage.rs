@@ -110,14 +110,18 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         let (mut waiting_logs, mut waiting_orphans) = (Vec::new(), Vec::new());
         for log in logs {
-            let verdict = match self.has_missed_resync(&log) {
+            let has_missed_resync = self.has_missed_resync(&log);
+            let verdict = match has_missed_resync {
                 true => Some(true),
                 false => self.is_missed(log.at, log.epoch, |agreed| log.age(&self.data, agreed)),
             };
             match verdict {
                 Some(is_reported) => match log.detach_former(&self.data) {
                     Ok(orphan) => {
-                        orphans.extend(orphan);
+                        match orphan {
+                            Some(orphan) if has_missed_resync => orphan.settle(&self.data, true)?,
+                            other => orphans.extend(other),
+                        }
                         log.settle(&self.data, is_reported)?;
                     }
                     Err(error @ (LogError::Read { .. } | LogError::Damaged(_))) if error.shortage().is_none() => {

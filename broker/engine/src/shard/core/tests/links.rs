@@ -3,6 +3,7 @@
 use super::*;
 use crate::limits::REWIND_STEPS_PER_TURN;
 use crate::partition::end_search::EndSearch;
+use crate::partition::set_aside;
 use crate::testing::{brokers, create};
 use protocol::ids::{HistoryId, LinkId};
 use protocol::limits::LINK_EPOCH_GAP;
@@ -103,6 +104,20 @@ fn a_damaged_log_that_has_missed_the_rewind_of_a_resync_is_reported() {
         core.run_housekeeping(NOW);
         assert_eq!(super::recoveries::reported(&core), expected, "{state:?}, to {end}");
     }
+}
+
+#[test]
+fn the_old_log_of_a_damaged_copy_that_has_missed_the_rewind_of_a_resync_is_reported() {
+    let (mut core, first) = (core(&MemStorage::new()), at(10, 0));
+    write(&core, first);
+    let (mut log, _) = core.data.open_partition(first.topic.0, 0, LogConfig::default()).expect("a whole log");
+    log.set_aside_for_copy(0, 4).expect("room");
+    log.close_clean().expect("a sound disk");
+    crate::partition::damaged_logs::set_aside(&core.data, first).expect("a sound disk");
+    take(&mut core, rewound_while(LinkState::Resyncing, 0));
+    core.run_housekeeping(NOW);
+    let reported = core.data.storage().list(&set_aside::acknowledged_dir(&core.data)).expect("lists");
+    assert!(reported.iter().any(|entry| entry.name.ends_with(set_aside::MOVED)));
 }
 
 #[test]
