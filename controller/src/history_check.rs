@@ -4,13 +4,14 @@
 //! a report counts only if it still contradicts the history after a read barrier.
 //!
 //! A broker that starts reports what it has on its disk, and is not registered while that contradicts the history. So it never sets its
-//! logs aside for controllers that were formatted again.
+//! logs aside for controllers that were formatted again. If the hash of its batch is no longer known, the tenure that wrote it is compared.
 
 use crate::feed::Feed;
 use crate::quorum::Quorum;
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId};
+use protocol::limits::TENURES_KEPT;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -24,6 +25,8 @@ pub struct AppliedReport {
     pub applied: BatchNo,
     /// Chain hash after that batch. 0: not reported.
     pub chain_hash: u64,
+    /// The tenure that wrote that batch, 0 for none. Only a broker that is about to register reports it.
+    pub tenure_id: Option<u64>,
     /// The registration on the disk of a broker that is about to register.
     pub previous_epoch: Option<BrokerEpoch>,
 }
@@ -39,13 +42,30 @@ impl AppliedReport {
         self.missing_batch(feed).or_else(|| self.missing_registration(feed))
     }
 
-    /// This exposes a loss even if the broker has no copy of the metadata, as after an upgrade. Later incarnations are not judged,
-    /// because a recovery may have lost the registration.
+    /// The refusal for a broker that has been away for so long that nothing is left to compare its metadata with.
+    pub(crate) fn check_comparable(&self, feed: &Feed) -> Result<(), ApiError> {
+        let Self { broker, applied, .. } = self;
+        if feed.hash_after(*applied).1.is_some() || !feed.image().backup.has_forgotten_tenure_of(*applied) {
+            return Ok(());
+        }
+        let text = format!(
+            "the metadata of broker {broker} ends with batch {applied}, which is over {TENURES_KEPT} changes of controller ago, so it \
+             cannot be compared: unless the controllers were formatted or set back since, delete the broker's file `metadata`"
+        );
+        Err(ApiError::new(ErrorCode::FeedDiverged, text))
+    }
+
+    /// This exposes a loss even if the broker has no copy of the metadata, as after an upgrade.
     fn missing_registration(&self, feed: &Feed) -> Option<String> {
-        let (broker, image) = (self.broker, feed.image());
-        let last = image.cluster.last_broker_epoch;
-        let epoch = self.previous_epoch.filter(|epoch| image.cluster.incarnation == 1 && *epoch > last)?;
-        Some(format!("broker {broker} has had broker epoch {epoch}, the controllers have given out {last}"))
+        let broker = self.broker;
+        let epoch = self.previous_epoch.filter(|epoch| feed.image().lacks_registration(broker, *epoch))?;
+        Some(format!("broker {broker} has had broker epoch {epoch}, which the controllers have never given it"))
+    }
+
+    fn has_other_tenure(&self, feed: &Feed) -> bool {
+        let history = &feed.image().backup;
+        let ours = history.tenure_of(self.applied).unwrap_or(0);
+        self.tenure_id.is_some_and(|theirs| theirs != ours) && !history.has_forgotten_tenure_of(self.applied)
     }
 
     fn missing_batch(&self, feed: &Feed) -> Option<String> {
@@ -56,10 +76,9 @@ impl AppliedReport {
             None if *applied > at => {
                 Some(format!("broker {broker} has applied batch {applied}, the controllers have {at}"))
             }
-            Some(ours) if ours != *chain_hash => {
-                Some(format!("broker {broker} has applied another batch {applied} than the controllers have"))
-            }
-            _ => None,
+            Some(ours) if ours == *chain_hash => None,
+            None if !self.has_other_tenure(feed) => None,
+            _ => Some(format!("broker {broker} has applied another batch {applied} than the controllers have")),
         }
     }
 }
@@ -113,7 +132,9 @@ impl HistoryCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use protocol::metadata::backup::Tenure;
     use protocol::metadata::image::MetadataImage;
+    use protocol::testing::{FactGen, applied};
 
     #[test]
     fn a_report_contradicts_a_history_that_lacks_its_batch() {
@@ -127,6 +148,7 @@ mod tests {
             epoch: None,
             applied: BatchNo(applied),
             chain_hash,
+            tenure_id: None,
             previous_epoch: None,
         };
         assert_eq!(report(5, 105).contradiction(&feed), None);
@@ -141,6 +163,51 @@ mod tests {
         assert_eq!(report(4, 104).contradiction(&feed), None, "that hash is not known here");
     }
 
+    /// Controllers that know no old hashes. Tenure `n` has written the ten batches after batch `10 * n`.
+    fn with_tenures(ids: impl Iterator<Item = u64>) -> Feed {
+        let (feed, mut image) = (Feed::default(), MetadataImage::default());
+        image.backup.tenures = Arc::new(ids.map(|id| Tenure { id, after: BatchNo(10 * id) }).collect());
+        (image.batch_no, image.chain_hash) = (BatchNo(1_000_000), 1);
+        feed.replace(image, &[]);
+        feed
+    }
+
+    fn returning(applied: u64, tenure_id: u64) -> AppliedReport {
+        let (broker, applied, tenure_id) = (BrokerId(1), BatchNo(applied), Some(tenure_id));
+        AppliedReport { broker, epoch: None, applied, chain_hash: 7, tenure_id, previous_epoch: None }
+    }
+
+    #[test]
+    fn a_batch_whose_hash_is_forgotten_is_compared_by_its_tenure() {
+        let feed = with_tenures(1..=3);
+        let is_lost = |applied, tenure_id| returning(applied, tenure_id).contradiction(&feed).is_some();
+        assert!(!is_lost(20, 1) && !is_lost(21, 2) && !is_lost(900, 3));
+        assert!(!is_lost(10, 0), "the broker has been away since before the upgrade");
+        assert!(is_lost(21, 1), "the controllers were set back to batch 20");
+        assert!(is_lost(21, 9), "they were formatted again");
+        assert!(is_lost(11, 0) && is_lost(10, 9), "only one of the two histories was upgraded by then");
+        assert_eq!(returning(10, 0).check_comparable(&feed), Ok(()));
+    }
+
+    #[test]
+    fn a_broker_whose_tenure_is_forgotten_too_is_refused_without_stopping_the_controllers() {
+        let feed = with_tenures((2..).take(TENURES_KEPT));
+        assert_eq!(returning(20, 1).contradiction(&feed), None);
+        assert_eq!(returning(20, 1).check_comparable(&feed).map_err(|error| error.code), Err(ErrorCode::FeedDiverged));
+        assert_eq!(returning(21, 2).check_comparable(&feed), Ok(()));
+    }
+
+    #[test]
+    fn the_registrations_of_other_brokers_do_not_hide_a_lost_one() {
+        let (feed, mut image) = (Feed::default(), applied(&MetadataImage::default(), &FactGen::history(7, 400)).0);
+        let (broker, known) = image.brokers.iter().map(|it| (it.id, it.epoch)).next().expect("it has brokers");
+        (image.cluster.incarnation, image.cluster.last_broker_epoch) = (1, BrokerEpoch(u64::MAX));
+        feed.replace(image, &[]);
+        let report = |epoch| AppliedReport { broker, chain_hash: 0, previous_epoch: Some(epoch), ..returning(0, 0) };
+        assert_eq!(report(known).contradiction(&feed), None);
+        assert!(report(BrokerEpoch(known.0 + 1)).contradiction(&feed).is_some());
+    }
+
     #[test]
     fn a_registration_that_was_never_given_out_contradicts_the_first_incarnation() {
         let contradiction = |incarnation, previous| {
@@ -148,7 +215,7 @@ mod tests {
             (image.cluster.incarnation, image.cluster.last_broker_epoch) = (incarnation, BrokerEpoch(3));
             feed.replace(image, &[]);
             let (broker, previous_epoch) = (BrokerId(1), Some(BrokerEpoch(previous)));
-            AppliedReport { broker, epoch: None, applied: BatchNo(0), chain_hash: 0, previous_epoch }
+            AppliedReport { broker, epoch: None, applied: BatchNo(0), chain_hash: 0, tenure_id: None, previous_epoch }
                 .contradiction(&feed)
         };
         assert_eq!(contradiction(1, 3), None);

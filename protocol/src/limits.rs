@@ -92,8 +92,9 @@ pub const LINK_LAG_MS_MAX: u64 = 86_400_000;
 /// Terms of archivists that the image keeps. By them an archivist tells the cuts of its own cluster from those of a clone.
 pub const TERMS_KEPT: usize = 64;
 
-/// Tenures of active controllers that the image keeps, for the same purpose. Each takes 16 bytes.
-pub const TENURES_KEPT: usize = 256;
+/// Tenures of active controllers that the image keeps, for the same purpose, and to compare the metadata of a broker that has been away.
+/// That is ten years with a new controller every day. Each takes 16 bytes.
+pub const TENURES_KEPT: usize = 4_096;
 
 /// Anchors of the backup that the image keeps: 17 hours at one a minute. A store that goes back further gets everything anew.
 pub const ANCHORS_KEPT: usize = 1_024;

@@ -12,9 +12,10 @@ use super::changes::Work;
 use super::command::Now;
 use super::resources::upgrade;
 use super::sessions::Sessions;
+use super::tenures::clocks;
 use super::{Decide, Deciding, position};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::metadata::backup::{Anchor, Backup, Tenure, Term};
+use protocol::metadata::backup::{Anchor, Backup, Term};
 use protocol::metadata::batch::chain;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::draft::Draft;
@@ -112,24 +113,6 @@ pub(super) fn appoint(work: &mut Work<'_>) {
     if let Some(term) = next_term(image, work.sessions, work.now) {
         work.push(Fact::TermBegan(term));
     }
-}
-
-/// Marks the first batch of this controller, so that an archivist can tell whether a cut knows batches that this cluster has never had.
-/// A mirror asks the same about what it has seen. It causes no batch by itself, and fits into the room that every batch leaves free.
-pub(super) fn begin_tenure(draft: &mut Draft<MetadataImage>, sessions: &Sessions, now: Now) {
-    let image = draft.state();
-    let is_needed =
-        (image.backup.backup.is_some() || !image.links.is_empty()) && image.cluster.allows(Feature::Tenures);
-    let has_begun = image.backup.tenures.last().is_some_and(|last| last.after >= sessions.base);
-    if is_needed && !has_begun && !draft.facts().is_empty() {
-        let tenure = Tenure { id: chain(image.chain_hash, &clocks(now)), after: image.batch_no };
-        draft.push(Fact::TenureBegan(tenure));
-    }
-}
-
-/// They differ even in a clone that has the same image.
-fn clocks(now: Now) -> Vec<u8> {
-    [now.wall.to_le_bytes(), now.mono.to_le_bytes()].concat()
 }
 
 /// None: no broker is active.

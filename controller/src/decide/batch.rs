@@ -9,7 +9,7 @@ use super::command::{Command, Now, Reply};
 use super::limits::{BATCH_FACT_BYTES_MAX, COMMAND_PARTITIONS_MAX, COMMANDS_MAX, READ_ONLY_SCANS_MAX};
 use super::resources::deleted;
 use super::sessions::Sessions;
-use super::{backup, decide};
+use super::{backup, decide, tenures};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicId;
 use protocol::metadata::draft::Draft;
@@ -55,7 +55,7 @@ pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, c
     }
     let before = draft.facts().len();
     let more = find_work(&mut draft, sessions, now, BATCH_FACT_BYTES_MAX - used);
-    backup::begin_tenure(&mut draft, sessions, now);
+    tenures::mark_first_batch(&mut draft, sessions, now);
     record(committed, &draft, sessions, before, now);
     let waiting = replies.len() < commands.len();
     update_fenced(draft.state(), &mut replies);
@@ -87,15 +87,16 @@ pub fn run_on_full_disk(
     let work = &mut Work { draft: &mut draft, sessions, now, budget };
     backup::yielding::yield_for_room(work);
     let done = deleted::discard_for_disk_space(work) && deleted::purge(work);
+    tenures::mark_first_batch(work.draft, work.sessions, now);
     record(committed, work.draft, work.sessions, 0, now);
     let waiting = replies.len() < commands.len();
     Plan { facts: draft.into_facts(), replies, more: !done || waiting }
 }
 
 /// Whether these facts free space, or create the topic for the groups' offsets. That happens once, and without it no consumer could work
-/// off the backlog that has filled the disk.
+/// off the backlog that has filled the disk. Any batch may have to begin a tenure.
 pub fn fits_on_full_disk(facts: &[Fact]) -> bool {
-    let mut others = facts.iter().filter(|fact| !fact.frees_room());
+    let mut others = facts.iter().filter(|fact| !fact.frees_room() && !matches!(fact, Fact::TenureBegan(_)));
     let is_offsets = |fact: &Fact| matches!(fact, Fact::TopicCreated(new) if new.name == OFFSETS_TOPIC);
     others.next().is_none_or(is_offsets) && !others.any(|fact| matches!(fact, Fact::TopicCreated(_)))
 }

@@ -23,6 +23,7 @@ pub(crate) mod replicas;
 mod resources;
 pub mod sessions;
 pub mod survival;
+mod tenures;
 mod text;
 
 use command::{Command, Execute, Now, Reply};

@@ -73,15 +73,18 @@ impl Lifecycle for LifecycleService {
     async fn register(&self, request: Request<RegisterRequest>) -> Answer<RegisterResponse> {
         let request = self.0.accept(request, |r| (r.broker_id, r.cluster.as_ref()))?;
         let (broker, applied) = (BrokerId(request.broker_id), BatchNo(request.applied_batch_no));
-        let (chain_hash, counter) = (request.applied_chain_hash, request.disk_counter);
+        let (chain_hash, tenure_id) = (request.applied_chain_hash, request.applied_tenure_id);
+        let counter = request.disk_counter;
         let mut command = lifecycle_wire::register(request)?;
-        let report = AppliedReport { broker, epoch: None, applied, chain_hash, previous_epoch: command.previous_epoch };
+        let previous_epoch = command.previous_epoch;
+        let report = AppliedReport { broker, epoch: None, applied, chain_hash, tenure_id, previous_epoch };
         self.0.decider.check_history(report);
         // The broker tries again. By then this controller has either caught up with it, or stopped deciding.
         if let Some(why) = report.contradiction(&self.0.feed) {
             let text = format!("the controllers may have lost changes ({why}): register again");
             return Err(ApiError::new(ErrorCode::StaleBrokerView, text).into());
         }
+        report.check_comparable(&self.0.feed)?;
         if self.0.disk_counters.expose(&mut command, counter) {
             tracing::warn!(%broker, "the broker runs on an old copy of its disk: none of its replicas counts as complete");
         }
@@ -212,7 +215,7 @@ impl Heartbeats {
         if self.context.check(request.cluster.as_ref(), false).is_ok() {
             let (epoch, applied) = (Some(heartbeat.epoch), heartbeat.applied);
             let chain_hash = request.applied_chain_hash;
-            let report = AppliedReport { broker, epoch, applied, chain_hash, previous_epoch: None };
+            let report = AppliedReport { broker, epoch, applied, chain_hash, tenure_id: None, previous_epoch: None };
             self.context.decider.check_history(report);
         }
         self.answer(request.seq, heartbeat);

@@ -18,7 +18,9 @@ use super::links::Patterns;
 use super::record::ConfigResource;
 use super::topics::Topic;
 use crate::ids::{BatchNo, BrokerEpoch, BrokerId, HistoryId, RestoreId, TopicId};
+use crate::limits::TENURES_KEPT;
 use rpds::RedBlackTreeMapSync;
+use std::sync::Arc;
 
 /// The cluster's backup. It stays after it is stopped, so that its history can be continued.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -110,8 +112,8 @@ pub struct BackupImage {
     pub backup: Option<Backup>,
     /// The latest terms, oldest first.
     pub terms: Vec<Term>,
-    /// The latest tenures, oldest first. A cluster that has never had a backup or a link has none.
-    pub tenures: Vec<Tenure>,
+    /// The latest tenures, oldest first. Clusters without a backup have them too.
+    pub tenures: Arc<Vec<Tenure>>,
     /// The latest anchors, oldest first.
     pub anchors: Vec<Anchor>,
     /// The one under way, or the last one that ended.
@@ -137,6 +139,11 @@ impl BackupImage {
     /// The id of the tenure that has written this batch, or would write it. None if the batch is older than all that are kept.
     pub fn tenure_of(&self, batch: BatchNo) -> Option<u64> {
         self.tenures.iter().rfind(|tenure| tenure.after < batch).map(|tenure| tenure.id)
+    }
+
+    /// Whether the tenure of this batch may have made room for later ones.
+    pub fn has_forgotten_tenure_of(&self, batch: BatchNo) -> bool {
+        self.tenures.len() == TENURES_KEPT && self.tenure_of(batch).is_none()
     }
 
     pub fn has_anchor(&self, id: u64) -> bool {

@@ -78,7 +78,7 @@ features! {
     9 Ancestors "Refusing brokers of a rival that has used the same leader epochs";
     9 LateImports "A failover opens without the coordinators that are down, which get their share of the cut later";
     9 KeptCopies "A mirror keeps a deleted topic for as long as its owner can restore it";
-    9 Tenures "Telling the backup's cuts from those of a clone by the metadata";
+    9 Tenures "Telling the cluster's history from that of a clone, or of controllers that have gone back";
     9 Pruning "Removing trimmed records from the backup";
     9 FormerReaders "Keeping the readers of deleted topics";
     9 KafkaDeletions "Following the deletion of topics in Apache Kafka";

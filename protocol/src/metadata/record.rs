@@ -105,7 +105,7 @@ pub enum Fact {
     EventRecorded(Event),
     /// An operator has set a config of a linked topic, perhaps to the value that it had. The link now leaves it alone.
     ConfigChosen(ConfigChosen),
-    /// This is the first batch of an active controller in a cluster with a backup or a link.
+    /// This is the first batch of an active controller.
     TenureBegan(Tenure),
     /// The archivist has written a cut with new records. It says so only now and then.
     BackupAnchored(Anchor),

@@ -13,7 +13,7 @@ use super::features::Feature;
 use super::image::MetadataImage;
 use super::names::TRANSACTIONS_TOPIC;
 use super::topics::Partition;
-use crate::ids::{BatchNo, BrokerEpoch, LeaderEpoch, PartitionEpoch};
+use crate::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use crate::limits::{EPOCH_FLOOR_MAX, RECOVERY_GAP};
 use std::collections::BTreeSet;
 
@@ -87,6 +87,14 @@ impl ClusterImage {
 }
 
 impl MetadataImage {
+    /// Whether a broker that has this epoch on its disk proves that the controllers have gone back. Later incarnations are not judged,
+    /// because a recovery may have lost the registration.
+    pub fn lacks_registration(&self, broker: BrokerId, epoch: BrokerEpoch) -> bool {
+        // A broker that was removed leaves no registration behind.
+        let latest = self.brokers.view(broker).registered.unwrap_or(self.cluster.last_broker_epoch);
+        self.cluster.incarnation == 1 && epoch > latest
+    }
+
     /// A hash of which brokers host the partitions of `__transaction_state`, and in which incarnation. A broker tells the next incarnation
     /// that of its last image.
     pub fn coordinator_placement(&self) -> u64 {

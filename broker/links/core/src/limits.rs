@@ -148,6 +148,9 @@ pub const HELD_TOPICS_NAMED_MAX: usize = 8;
 pub const DELETED_TOPICS_MAX: usize = 1_000;
 /// The same until the mirror has followed. They then take 0.7 MB of a catalog.
 pub const UNHEARD_DELETIONS_MAX: usize = 20_000;
+/// Tenures of its controllers that an owner lists in a catalog. A mirror that has missed more treats the owner's logs as replaced.
+pub const CATALOG_TENURES_MAX: usize = 256;
+
 /// Tenures of the owner's controllers that a mirror stores. No coordinator that still answers has missed that many.
 pub const OWNER_TENURES_MAX: usize = 16;
 /// Things that the report about a recovery names. All of them are in one record.

@@ -51,11 +51,18 @@ pub struct HistoryPoint {
     incarnation: u64,
     pub(super) batch_no: BatchNo,
     pub(super) chain_hash: u64,
+    /// Of the controller that wrote the batch. None below `metadata.version` 9.
+    pub(super) tenure_id: Option<u64>,
 }
 
 impl HistoryPoint {
     pub fn of(image: &MetadataImage) -> Self {
-        Self { incarnation: image.cluster.incarnation, batch_no: image.batch_no, chain_hash: image.chain_hash }
+        Self {
+            incarnation: image.cluster.incarnation,
+            batch_no: image.batch_no,
+            chain_hash: image.chain_hash,
+            tenure_id: image.backup.tenure_of(image.batch_no),
+        }
     }
 }
 

@@ -74,8 +74,9 @@ fn request(
 ) -> (wire::RegisterRequest, BrokerEpoch) {
     let seen = image.brokers.view(who.me);
     // The controllers have to see an epoch that they have never given out, since it shows that they have gone back.
-    let is_unknown = image.cluster.incarnation == 1 && restart_state.epoch > image.cluster.last_broker_epoch.0;
-    let claimed = if is_unknown { BrokerEpoch(restart_state.epoch) } else { restart_state.claim(seen.last_unfenced) };
+    let stored = BrokerEpoch(restart_state.epoch);
+    let claimed =
+        if image.lacks_registration(who.me, stored) { stored } else { restart_state.claim(seen.last_unfenced) };
     let known = who.known_history(image);
     let request = wire::RegisterRequest {
         cluster: Some(cluster),
@@ -94,6 +95,7 @@ fn request(
         seen_last_unfenced_epoch: seen.last_unfenced.map_or(0, |e| e.0),
         applied_batch_no: known.batch_no.0,
         applied_chain_hash: known.chain_hash,
+        applied_tenure_id: Some(known.tenure_id.unwrap_or(0)),
         ..Default::default()
     };
     (request, claimed)
@@ -182,6 +184,7 @@ mod tests {
     use super::*;
     use crate::lifecycle::parts::HistoryPoint;
     use protocol::ids::BrokerId;
+    use protocol::metadata::backup::Tenure;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{BrokerRef, Endpoint, Fact};
     use uuid::Uuid;
@@ -217,6 +220,20 @@ mod tests {
         assert_eq!(named(Some(at(1, 50)), at(1, 70)), (50, 150), "a longer history may be another one");
         assert_eq!(named(Some(at(1, 50)), at(protocol::metadata::recovery::next_incarnation(1, 7), 70)), (70, 170));
         assert_eq!(named(None, at(1, 2)), (2, 102));
+    }
+
+    #[test]
+    fn a_registration_names_the_tenure_of_the_batch_on_disk() {
+        let written_in = |id| {
+            let mut image = MetadataImage { batch_no: BatchNo(50), ..Default::default() };
+            image.backup.tenures = Arc::new(vec![Tenure { id, after: BatchNo(20) }]);
+            image
+        };
+        let named = |stored: &MetadataImage| {
+            let who = registrant(BrokerId(1), Some(HistoryPoint::of(stored)));
+            request(&who, &RestartState::default(), &written_in(8), ClusterRef::default()).0.applied_tenure_id
+        };
+        assert_eq!([named(&written_in(7)), named(&MetadataImage::default())], [Some(7), Some(0)]);
     }
 
     /// Brokers 1 and 2 of the image were unfenced under epochs 1 and 2.

@@ -85,6 +85,19 @@ fn commands_that_a_full_disk_refuses_count_towards_the_partitions_of_a_batch() {
 }
 
 #[test]
+fn the_first_batch_of_a_controller_begins_a_tenure_without_a_backup_and_on_a_full_disk_too() {
+    let mut world = World::of(1);
+    world.topic("t", 1, 1, &[]);
+    assert_eq!(world.image.backup.tenures.len(), 1);
+    world.sessions.takeover(&world.image, world.mono);
+    let (now, full) = (world.now(), ApiError::new(ErrorCode::DiskFull, "full"));
+    let plan = run_on_full_disk(&world.image, &mut world.sessions, now, &[execute(delete("t"))], &full);
+    assert!(fits_on_full_disk(&plan.facts));
+    world.apply(plan.facts);
+    assert_eq!(world.image.backup.tenures.len(), 2);
+}
+
+#[test]
 fn requests_of_brokers_in_one_batch_name_a_limited_number_of_partitions() {
     let mut world = World::of(1);
     let at = world.topic("t", 1, 1, &[]);

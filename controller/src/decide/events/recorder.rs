@@ -5,6 +5,7 @@ use crate::decide::command::Command;
 use crate::decide::limits::{
     BATCH_EVENT_BYTES_MAX, EVENT_PAUSE_MS, EVENT_SUBJECTS_MAX, EVENT_WINDOW_MS, EVENTS_PER_KIND, EVENTS_PER_WINDOW,
 };
+use crate::decide::tenures::missing_mark;
 use protocol::ids::Millis;
 use protocol::metadata::events::{Event, EventsImage};
 use protocol::metadata::features::Feature;
@@ -90,6 +91,9 @@ impl Recorder {
     pub(crate) fn append_to(&mut self, round: &Round<'_>, facts: &mut Vec<Fact>) {
         if !round.image.cluster.allows(Feature::Events) || (facts.is_empty() && !may_write_alone(round)) {
             return;
+        }
+        if facts.is_empty() && !self.unwritten.is_empty() {
+            facts.extend(missing_mark(round.image, round.sessions, round.now));
         }
         let mut bytes = 0;
         while bytes < BATCH_EVENT_BYTES_MAX

@@ -613,7 +613,6 @@ fn a_deleted_topic_is_not_purged_until_the_coordinator_of_its_link_has_seen_the_
 #[test]
 fn a_deleted_copy_is_restored_only_if_the_operator_accepts_that_it_may_be_incomplete() {
     let mut world = mirror();
-    assert!(!world.image.backup.tenures.is_empty(), "a cluster with a link has tenures");
     change(&mut world, Change::DeleteMirror(wire::DeleteMirror { topic_id: topic_id_bytes(AT.topic) }));
     for next in [to(LinkState::Stopping, 2), to(LinkState::Owning, 2), Change::Remove(wire::RemoveLink {})] {
         change(&mut world, next);

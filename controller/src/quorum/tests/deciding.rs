@@ -189,7 +189,7 @@ async fn a_leader_uses_the_smallest_round_trip_setting_of_the_members() {
 }
 
 fn report_of(applied: BatchNo, chain_hash: u64) -> AppliedReport {
-    AppliedReport { broker: BrokerId(1), epoch: None, applied, chain_hash, previous_epoch: None }
+    AppliedReport { broker: BrokerId(1), epoch: None, applied, chain_hash, tenure_id: None, previous_epoch: None }
 }
 
 #[tokio::test]

@@ -11,6 +11,7 @@ use crate::metadata::image::MetadataImage;
 use crate::metadata::links::{Rewind, RewindTo};
 use crate::metadata::record::{RestoreEnded, TopicDeleted, TopicRestoring};
 use crate::metadata::topics::Topic;
+use std::sync::Arc;
 
 impl MetadataImage {
     pub(in crate::metadata) fn fold_backup(&mut self, backup: &Backup, delta: &mut Delta) {
@@ -32,10 +33,11 @@ impl MetadataImage {
     }
 
     pub(in crate::metadata) fn fold_tenure(&mut self, tenure: Tenure, delta: &mut Delta) {
-        if self.backup.tenures.len() >= TENURES_KEPT {
-            self.backup.tenures.remove(0);
+        let tenures = Arc::make_mut(&mut self.backup.tenures);
+        if tenures.len() >= TENURES_KEPT {
+            tenures.remove(0);
         }
-        self.backup.tenures.push(tenure);
+        tenures.push(tenure);
         delta.backup = true;
     }
 

@@ -5,6 +5,7 @@ use crate::ids::TopicId;
 use crate::limits::{ANCHORS_KEPT, TENURES_KEPT, TERMS_KEPT};
 use crate::metadata::image::MetadataImage;
 use crate::metadata::legality::{Verdict, ensure};
+use std::sync::Arc;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
@@ -28,7 +29,7 @@ impl BackupImage {
 
     pub(in crate::metadata) fn restore_tenure(&mut self, tenure: Tenure) -> Verdict {
         ensure(self.tenures.len() < TENURES_KEPT, || format!("more than {TENURES_KEPT} tenures"))?;
-        self.tenures.push(tenure);
+        Arc::make_mut(&mut self.tenures).push(tenure);
         Ok(())
     }
 

@@ -11,12 +11,13 @@ use protocol::rpc::pb::link::v1::{Catalog, Tenure};
 use super::adoptions;
 use super::shared::Shared;
 use crate::context::Cx;
-use crate::limits::OWNER_TENURES_MAX;
+use crate::limits::{CATALOG_TENURES_MAX, OWNER_TENURES_MAX};
 use crate::stored::OwnerHistory;
 
 /// At an owner.
 pub(super) fn add_to(catalog: &mut Catalog, image: &MetadataImage) {
-    catalog.tenures = image.backup.tenures.iter().map(|it| Tenure { id: it.id, after: it.after.0 }).collect();
+    let latest = image.backup.tenures.rchunks(CATALOG_TENURES_MAX).next().unwrap_or_default();
+    catalog.tenures = latest.iter().map(|it| Tenure { id: it.id, after: it.after.0 }).collect();
     let whole = image.backup.restore.as_ref().filter(|restore| restore.is_whole);
     catalog.whole_restore = whole.map(|restore| Bytes::copy_from_slice(restore.id.0.as_bytes())).unwrap_or_default();
 }

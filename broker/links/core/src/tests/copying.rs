@@ -1139,7 +1139,7 @@ fn no_copy_of_a_replaced_owner_is_given_up_while_another_topic_has_diverged() {
 #[test]
 fn an_owner_that_has_forgotten_the_tenure_counts_as_replaced() {
     let mut world = with_tenure(compacted(false));
-    (2..).take(protocol::limits::TENURES_KEPT).for_each(|id| begin_tenure(&mut world, id, 0));
+    (2..).take(crate::limits::CATALOG_TENURES_MAX).for_each(|id| begin_tenure(&mut world, id, 0));
     world.run(8_000);
     assert_eq!(rewinds(&world), 1);
 }
