@@ -197,9 +197,9 @@ impl Requests for Client {
     }
 
     /// An error in a response would not do, because librdkafka would ask this broker again.
-    fn is_for_another_broker(&self, frame: &Frame) -> bool {
+    async fn is_for_another_broker(&self, frame: &Frame) -> bool {
         (frame.has_key(FindCoordinatorRequest::KEY) || frame.has_key(MetadataRequest::KEY))
-            && self.service.turns_lookups_away(self.connected)
+            && self.service.turns_lookups_away(self.connected).await
     }
 
     async fn produce(&self, frame: Frame) -> Result<Producing, Closed> {

@@ -39,7 +39,7 @@ pub(crate) trait Requests: Sync {
     fn expects(&self) -> Expected;
 
     /// Whether only another broker can answer this request. The connection then ends before it.
-    fn is_for_another_broker(&self, frame: &Frame) -> bool;
+    fn is_for_another_broker(&self, frame: &Frame) -> impl Future<Output = bool> + Send;
 
     /// Hands the batches of a produce request to their shards.
     fn produce(&self, frame: Frame) -> impl Future<Output = Result<Producing, Closed>> + Send;
@@ -195,7 +195,7 @@ async fn receive<S: AsyncRead>(
             continue;
         }
         // Such a broker has no lease, so it would refuse the records with acks=0 that are left unread.
-        if requests.is_for_another_broker(&frame) {
+        if requests.is_for_another_broker(&frame).await {
             return Err(Closed::LeftBehind);
         }
         let frame = frame.alone();
@@ -319,7 +319,7 @@ mod tests {
             Expected::any()
         }
 
-        fn is_for_another_broker(&self, _: &Frame) -> bool {
+        async fn is_for_another_broker(&self, _: &Frame) -> bool {
             self.is_left_behind
         }
 

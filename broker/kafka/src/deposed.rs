@@ -7,8 +7,10 @@
 
 use kafka::error::KafkaError;
 use protocol::ids::Millis;
+use std::time::Duration;
+use tokio::time::sleep;
 
-use crate::limits::{COORDINATOR_UNLEASED_MS, DOUBTFUL_LOOKUPS_MS};
+use crate::limits::{COORDINATOR_UNLEASED_MS, DOUBTFUL_LOOKUPS_MS, FENCED_LOOKUP_CHECK_MS, FENCED_LOOKUP_HELD_MS};
 use crate::service::Service;
 use broker_replica::lease::{Lease, Now};
 use broker_requests::scout::Survey;
@@ -20,11 +22,27 @@ impl Service {
     }
 
     /// Whether a client that has connected at this time should ask another broker for leaders and coordinators.
-    pub(crate) fn turns_lookups_away(&self, connected: Millis) -> bool {
-        let (now, survey) = (self.context.lease.now(), self.admin.scout.latest());
-        let peers = self.context.images.load().brokers.iter().filter(|broker| broker.id != self.me).count();
-        is_left_behind(now, &survey) || should_try_others(now, &survey, peers, connected)
+    pub(crate) async fn turns_lookups_away(&self, connected: Millis) -> bool {
+        let judge = || {
+            let (now, survey) = (self.context.lease.now(), self.admin.scout.latest());
+            let peers = self.context.images.load().brokers.iter().filter(|broker| broker.id != self.me).count();
+            (is_left_behind(now, &survey) || should_try_others(now, &survey, peers, connected)).then_some(now.lease)
+        };
+        unless_unfenced_soon(judge).await
     }
+}
+
+/// `judge` returns the lease if a client is to be sent away now. A broker that has just learned of its fencing, as after a freeze, is
+/// about to be unfenced. If it closed all its connections meanwhile, clients could think that the whole cluster is down, and librdkafka
+/// can deadlock when it then bootstraps again (<https://github.com/confluentinc/librdkafka/issues/5476>).
+async fn unless_unfenced_soon(judge: impl Fn() -> Option<Lease>) -> bool {
+    for _ in 0..FENCED_LOOKUP_HELD_MS / FENCED_LOOKUP_CHECK_MS {
+        match judge() {
+            Some(lease) if lease == Lease::NONE => sleep(Duration::from_millis(FENCED_LOOKUP_CHECK_MS)).await,
+            verdict => return verdict.is_some(),
+        }
+    }
+    judge().is_some()
 }
 
 fn may_be_deposed(now: Now) -> bool {
@@ -86,6 +104,19 @@ mod tests {
         assert!(should_try_others(late, &unleased, 2, 0), "one was fenced");
         assert!(!should_try_others(Now { lease: Lease { valid_until: late.at, ..late.lease }, ..late }, &silent, 1, 0));
         assert!(should_try_others(Now { lease: Lease::NONE, ..late }, &Survey::default(), 1, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fenced_broker_holds_a_lookup_until_it_is_unfenced_but_not_for_long() {
+        let outcome = async |lease: Lease, doubt_ms: u64| {
+            let began = tokio::time::Instant::now();
+            let judge = || (began.elapsed() < Duration::from_millis(doubt_ms)).then_some(lease);
+            (unless_unfenced_soon(judge).await, began.elapsed().as_millis() as u64)
+        };
+        assert_eq!(outcome(Lease::NONE, 0).await, (false, 0));
+        assert_eq!(outcome(Lease::NONE, 300).await, (false, 300));
+        assert_eq!(outcome(Lease::NONE, 60_000).await, (true, FENCED_LOOKUP_HELD_MS));
+        assert_eq!(outcome(at(0).lease, 60_000).await, (true, 0), "a broker that is cut off has nothing to wait for");
     }
 
     #[test]

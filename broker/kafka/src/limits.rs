@@ -9,6 +9,10 @@ pub const COORDINATOR_UNLEASED_MS: u64 = 5_000;
 /// Age of a connection after which a broker that may be cut off closes it at a lookup, ms. A client that has no other broker needs
 /// much less to connect again, log in and ask.
 pub const DOUBTFUL_LOOKUPS_MS: u64 = 10_000;
+/// How long a fenced broker holds such a lookup first, ms. One that reaches the controllers is unfenced within a few heartbeats.
+pub const FENCED_LOOKUP_HELD_MS: u64 = 1_500;
+/// How often it looks at its lease meanwhile, ms.
+pub const FENCED_LOOKUP_CHECK_MS: u64 = 50;
 /// Moves of replicas in one command: the controller decides on them within one batch.
 pub const MOVES_PER_COMMAND: usize = 1_000;
 /// Partitions in one page of a description of topics, as in Kafka.
