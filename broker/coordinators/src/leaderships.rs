@@ -2,15 +2,12 @@
 //! act for a former leader of them.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use groups::Now;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::limits::TRANSACTION_TRUST_MS;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::TRANSACTIONS_TOPIC;
 use protocol::timers::Timers;
 use std::collections::BTreeMap;
-
-use crate::limits::ELECTION_KNOWN_AFTER_MS;
 
 /// The epoch in which a broker leads a partition. None: it does not.
 pub fn leads(image: &MetadataImage, me: BrokerId, at: TopicPartition) -> Option<LeaderEpoch> {
@@ -53,7 +50,7 @@ impl Leaderships {
         image: &MetadataImage,
         topic: &str,
         me: BrokerId,
-        (now, timers): (Now, &Timers),
+        (now, timers): (Millis, &Timers),
     ) -> BTreeMap<TopicPartition, Leadership> {
         let (former, mut led) = (std::mem::take(&mut self.0), BTreeMap::new());
         let Some(topic) = image.topics.by_name(topic) else { return led };
@@ -62,12 +59,8 @@ impl Leaderships {
             let leader = state.leader.and_then(|id| image.brokers.get(id)).map(|broker| (broker.id, broker.epoch));
             let election = image.topics.last_unclean(at).filter(|_| topic.name == TRANSACTIONS_TOPIC);
             let (former, given_up_in) = (former.get(&at), election.and_then(|election| election.leader_epoch));
-            let is_recent =
-                |at_ms: u64| now.wall.saturating_sub_unsigned(at_ms) < ELECTION_KNOWN_AFTER_MS.cast_signed();
-            let has_given_up = match former {
-                Some(seen) => seen.given_up_in != given_up_in,
-                None => given_up_in.is_some() && election.is_some_and(|election| is_recent(election.at_ms)),
-            };
+            // An election in the first image counts as new. Only wall clocks could tell its age, and one of them may be wrong.
+            let has_given_up = former.and_then(|seen| seen.given_up_in) != given_up_in;
             // Other brokers' clocks may run slower, so both times have a tenth added.
             let quiet_ms = if has_given_up {
                 timers.fence_after_reset_ms + TRANSACTION_TRUST_MS * 11 / 10
@@ -76,9 +69,9 @@ impl Leaderships {
             } else {
                 0
             };
-            let quiet_until = former.map_or(0, |seen| seen.quiet_until).max(now.mono + quiet_ms);
+            let quiet_until = former.map_or(0, |seen| seen.quiet_until).max(now + quiet_ms);
             if state.leader == Some(me) {
-                led.insert(at, Leadership { epoch, quiet_ms: quiet_until - now.mono });
+                led.insert(at, Leadership { epoch, quiet_ms: quiet_until - now });
             }
             self.0.insert(at, Seen { epoch, leader, given_up_in, quiet_until });
         }
@@ -100,13 +93,13 @@ impl<T> Default for Running<T> {
 }
 
 impl<T> Running<T> {
-    /// Takes a newer image. Returns whether a leadership in this topic has begun or ended.
+    /// Takes a newer image, at a time on the monotonic clock. Returns whether a leadership in this topic has begun or ended.
     pub fn follow(
         &mut self,
         image: &MetadataImage,
         topic: &str,
         me: BrokerId,
-        time: (Now, &Timers),
+        time: (Millis, &Timers),
         mut begin: impl FnMut(TopicPartition, Leadership) -> T,
     ) -> bool {
         let (mut led, before) = (self.leaderships.take(image, topic, me, time), self.all.len());
@@ -167,7 +160,6 @@ mod tests {
     }
 
     fn quiet_ms(leaderships: &mut Leaderships, image: &MetadataImage, topic: &str, now: Millis) -> Vec<Millis> {
-        let now = Now { mono: now, wall: now.cast_signed() };
         leaderships.take(image, topic, ME, (now, &Timers::default())).into_values().map(|led| led.quiet_ms).collect()
     }
 
@@ -232,19 +224,21 @@ mod tests {
         }));
         let left = [1_000, 2_000, 9_000].map(|now| quiet_ms(&mut leaderships, &image, TRANSACTIONS_TOPIC, now)[0]);
         assert_eq!(left, [7_040, 6_040, 0]);
-        let after_start = |now| quiet_ms(&mut Leaderships::default(), &image, TRANSACTIONS_TOPIC, now)[0];
-        assert_eq!([9_000, ELECTION_KNOWN_AFTER_MS].map(after_start), [7_040, 0]);
+        for start in [9_000, 400 * 86_400_000] {
+            let mut started = Leaderships::default();
+            let left = [0, 1_000, 8_000].map(|ms| quiet_ms(&mut started, &image, TRANSACTIONS_TOPIC, start + ms)[0]);
+            assert_eq!(left, [7_040, 6_040, 0], "a broker that starts waits once, however old the election seems");
+        }
     }
 
     #[test]
     fn what_belongs_to_a_leadership_ends_with_its_epoch() {
         let (mut running, mut begun) = (Running::default(), 0);
         let mut follow = |image: &MetadataImage| {
-            let has_changed =
-                running.follow(image, OFFSETS_TOPIC, ME, (Now { mono: 0, wall: 0 }, &Timers::default()), |_, _| {
-                    begun += 1;
-                    begun
-                });
+            let has_changed = running.follow(image, OFFSETS_TOPIC, ME, (0, &Timers::default()), |_, _| {
+                begun += 1;
+                begun
+            });
             (has_changed, running.iter().map(|(_, _, number)| *number).collect::<Vec<_>>())
         };
         let image = led_by(ME, 2);

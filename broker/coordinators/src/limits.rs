@@ -8,9 +8,6 @@ pub const PARTITIONS: u32 = 50;
 /// Pause after a failed attempt to create an internal topic, ms: every consumer of a new cluster asks for one several times
 /// a second.
 pub const CREATION_PAUSE_MS: Millis = 1_000;
-/// Age from which a starting broker does not wait for leaders to learn of an unclean election, ms. Seconds would do, but the age comes from
-/// the wall clocks of two machines.
-pub const ELECTION_KNOWN_AFTER_MS: Millis = 24 * 3_600_000;
 /// Replicas of an internal topic, where there are so many brokers. Controllers add them as brokers join.
 pub const REPLICAS_MAX: u32 = protocol::limits::INTERNAL_REPLICAS_MAX;
 /// Segment size of the internal topics, bytes: only whole segments free disk space, and there are many partitions.

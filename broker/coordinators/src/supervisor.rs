@@ -101,8 +101,7 @@ where
             Task { questions, _task: task }
         };
         let image = coordinators.images.load();
-        let now = groups::Now { mono: clock::now(), wall: clock::wall_ms() };
-        if running.follow(&image, D::TOPIC, coordinators.me, (now, timers), begin) {
+        if running.follow(&image, D::TOPIC, coordinators.me, (clock::now(), timers), begin) {
             let tasks = running.iter().map(|(at, _, task)| (at, task.questions.clone()));
             coordinators.tasks.store(Arc::new(tasks.collect()));
         }

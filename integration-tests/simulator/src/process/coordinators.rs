@@ -243,7 +243,7 @@ impl Process {
             let epoch = leads(&image, setup.id, at).unwrap_or_default();
             Hosted { number: *begun, core, jobs: D::jobs(epoch), has_news: true }
         };
-        if running.follow(&image, D::TOPIC, setup.id, (time, &setup.timers), begin) {
+        if running.follow(&image, D::TOPIC, setup.id, (time.mono, &setup.timers), begin) {
             let numbers: BTreeSet<u64> = running.iter().map(|(_, _, hosted)| hosted.number).collect();
             let ended = open.iter().filter(|(_, number)| !numbers.contains(number));
             answers.extend(ended.map(|(caller, _)| (*caller, Err(KafkaError::NotCoordinator))));
