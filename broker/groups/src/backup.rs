@@ -66,7 +66,7 @@ impl Group {
             if step.is_full && !is_known {
                 return false;
             }
-            let value = committed.value(id, step.now.wall);
+            let value = committed.value(id, step.now.latest);
             self.write(step, Change::DeletedTopicOffset(id, partition, Some(value)));
             step.may_split();
         }

@@ -269,7 +269,7 @@ impl Group {
                 Some(known) if known == committed => {}
                 None if step.is_full => has_room = false,
                 _ => {
-                    let value = committed.value(id, step.now.wall);
+                    let value = committed.value(id, step.now.latest);
                     self.place(step, topic.name, partition, value);
                     step.may_split();
                 }
@@ -301,7 +301,7 @@ impl Group {
             }
             if takes_blanks {
                 let blank = Committed { offset: NO_OFFSET, leader_epoch: -1, metadata: String::new() };
-                changes.push(Change::DeletedTopicOffset(*id, 0, Some(blank.value(*id, step.now.wall))));
+                changes.push(Change::DeletedTopicOffset(*id, 0, Some(blank.value(*id, step.now.latest))));
             } else {
                 has_room = false;
             }
@@ -317,7 +317,7 @@ impl Group {
     /// after a failover, before the members are back. It is dated ahead, to its next renewal, so that all of its retention is left
     /// whenever the failover comes. Returns how many offsets it has looked at.
     pub(crate) fn renew_offsets(&mut self, step: &mut Step<'_>) -> usize {
-        let now = step.now.wall;
+        let now = step.now.latest;
         let commit_timestamp =
             now.saturating_add((step.settings.offsets_retention_ms / RENEWALS_PER_RETENTION).min(RENEWAL_MS_MAX));
         let (mut seen, mut renewed) = (1, Vec::new());

@@ -38,7 +38,7 @@ pub(crate) fn upgrade(group: &mut Group, step: &mut Step<'_>) -> Result<(), &'st
     let epoch = ConsumerGroupMetadataValue { epoch: generation, ..ConsumerGroupMetadataValue::default() };
     let target_epoch = ConsumerGroupTargetAssignmentMetadataValue {
         assignment_epoch: generation,
-        assignment_timestamp: step.now.wall,
+        assignment_timestamp: step.now.latest,
     };
     group.write(step, Change::Epoch(Some(epoch)));
     group.write(step, Change::TargetEpoch(Some(target_epoch)));
@@ -203,7 +203,7 @@ fn restored(group: &ConsumerGroup, step: &Step<'_>) -> GroupMetadataValue {
         protocol_type: CONSUMER.to_owned(),
         generation: group.epoch,
         leader: group.members.keys().next().cloned(),
-        current_state_timestamp: step.now.wall,
+        current_state_timestamp: step.now.latest,
         members: group.members.iter().map(member).collect(),
         protocol,
     }

@@ -61,7 +61,7 @@ pub(crate) fn commit(
     if refusal.is_none() && !committed.is_empty() {
         refresh_session(group, step, &request.member_id);
     }
-    let (now, retention_ms) = (step.now.wall, request.retention_time_ms);
+    let (now, retention_ms) = (step.now.latest, request.retention_time_ms);
     let mut topics = Vec::with_capacity(found.len());
     for (asked, topic) in request.topics.into_iter().zip(found) {
         let mut partitions = Vec::with_capacity(asked.partitions.len());
@@ -363,7 +363,7 @@ impl Group {
         // If the transaction aborts, its consumer goes back to the committed offsets.
         let pending = self.pending.values().flat_map(BTreeMap::values);
         in_use.extend(pending.filter_map(|value| Some(step.topics.by_id(value.topic_id)?.name.to_owned())));
-        let (now, retention_ms) = (step.now.wall, step.settings.offsets_retention_ms);
+        let (now, retention_ms) = (step.now.earliest, step.settings.offsets_retention_ms);
         let mut seen = 1;
         let mut expired = Vec::new();
         for (topic, offsets) in self.offsets.iter().filter(|(topic, _)| !in_use.contains(*topic)) {

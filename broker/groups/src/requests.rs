@@ -13,9 +13,20 @@ use uuid::Uuid;
 pub struct Now {
     /// Milliseconds on a monotonic clock, used for timeouts.
     pub mono: u64,
-    /// Milliseconds since 1970. The age of committed offsets is measured by this time, because it stays meaningful
-    /// after a coordinator failover.
+    /// Milliseconds since 1970, for timestamps from which no age is counted.
     pub wall: i64,
+    /// The earliest that `wall` may really be. Offsets expire by this time, because no correction of a clock brings them back.
+    pub earliest: i64,
+    /// The latest that it may be. Commits and changes of members are dated by this time, which stays meaningful after a
+    /// coordinator failover.
+    pub latest: i64,
+}
+
+impl Now {
+    /// A time on which all clocks agree.
+    pub const fn exactly(mono: u64, wall: i64) -> Self {
+        Self { mono, wall, earliest: wall, latest: wall }
+    }
 }
 
 /// Identifies a request whose response is pending.

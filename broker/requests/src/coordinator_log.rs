@@ -89,6 +89,7 @@ impl CoordinatorLog for PartitionLog {
     }
 
     fn now(&self) -> Now {
-        Now { mono: clock::now(), wall: self.context.wall.time().ms }
+        let time = self.context.wall.time_for_expiry();
+        Now { mono: clock::now(), wall: time.ms, earliest: time.earliest, latest: time.latest }
     }
 }

@@ -136,7 +136,7 @@ impl Transaction {
                 if !is_resumed {
                     metadata.updated = step.changed();
                 }
-                let passed_ms = u64::try_from(step.now.wall.saturating_sub(metadata.updated)).unwrap_or(0);
+                let passed_ms = u64::try_from(step.now.latest.saturating_sub(metadata.updated)).unwrap_or(0);
                 self.abort_at = Some(step.now.mono.saturating_add(DRAIN_MS.saturating_sub(passed_ms)));
             }
         }

@@ -16,9 +16,19 @@ use std::sync::Arc;
 pub struct Now {
     /// Milliseconds on a monotonic clock, used for timeouts.
     pub mono: u64,
-    /// Milliseconds since 1970. This time is stored, so that the next coordinator can tell how old a transaction is and
-    /// which ids are unused.
+    /// Milliseconds since 1970. This time is stored, so that the next coordinator can tell how old a transaction is.
     pub wall: i64,
+    /// The earliest that `wall` may really be. Ids expire by this time, because a forgotten id fences no producer.
+    pub earliest: i64,
+    /// The latest that it may be. The last use of an id is dated by this time.
+    pub latest: i64,
+}
+
+impl Now {
+    /// A time on which all clocks agree.
+    pub const fn exactly(mono: u64, wall: i64) -> Self {
+        Self { mono, wall, earliest: wall, latest: wall }
+    }
 }
 
 /// Identifies a request whose response is pending.

@@ -63,14 +63,14 @@ impl<'a> Step<'a> {
 
     /// Whether the log may have lost all records of this transactional id, and they would not have expired yet.
     pub(crate) fn may_have_lost_id(&self) -> bool {
-        self.epochs.is_some_and(|epochs| Some(self.now.wall) < epochs.lost_ids_expire_at)
+        self.epochs.is_some_and(|epochs| Some(self.now.earliest) < epochs.lost_ids_expire_at)
     }
 
     /// Marks the durable state as changed and returns the update timestamp. A step writes one record with the final state,
     /// however many changes it makes.
     pub(crate) fn changed(&mut self) -> i64 {
         self.is_changed = true;
-        self.now.wall
+        self.now.latest
     }
 
     /// Allocates a producer id. If none is left, the error makes the client retry.

@@ -110,7 +110,7 @@ struct Attacked {
 impl Attacked {
     /// A coordinator on which `begin` has not been called yet.
     fn new() -> Self {
-        let now = Now { mono: 1_000, wall: 1_700_000_000_000 };
+        let now = Now::exactly(1_000, 1_700_000_000_000);
         // The first member of a group need not wait for others.
         let settings = Settings { initial_rebalance_delay_ms: 0, ..Settings::default() };
         Self { coordinator: Coordinator::new(settings, 7), now, log: Vec::new(), answers: Vec::new() }
@@ -146,7 +146,7 @@ impl Attacked {
     }
 
     fn pass(&mut self, ms: u64) {
-        self.now = Now { mono: self.now.mono + ms, wall: self.now.wall + ms.cast_signed() };
+        self.now = Now::exactly(self.now.mono + ms, self.now.wall + ms.cast_signed());
         let effects = self.coordinator.tick(&OneTopic, self.now);
         self.carry_out(effects);
     }

@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn nothing_is_appended_or_begun_until_all_reports_are_stored() {
-        let (now, compaction) = (Now { mono: 0, wall: 0 }, Compaction::new(LogSizes::default(), 0, 0, 0));
+        let (now, compaction) = (Now::exactly(0, 0), Compaction::new(LogSizes::default(), 0, 0, 0));
         let mut session = Session::<(), _>::new((Coordinator::new(Default::default()), compaction), now);
         let commit = Request::End(EndTxnRequest { committed: true, ..Default::default() });
         let report = || Decision::Do(TransactionJob::Report(Doubt::if_refused(&commit).expect("it is a commit")));

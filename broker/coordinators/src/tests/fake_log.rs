@@ -148,6 +148,6 @@ impl CoordinatorLog for FakeLog {
 
     fn now(&self) -> Now {
         let mono = u64::try_from(self.began.elapsed().as_millis()).expect("tests are short");
-        Now { mono, wall: 1_800_000_000_000_i64.saturating_add_unsigned(mono) }
+        Now::exactly(mono, 1_800_000_000_000_i64.saturating_add_unsigned(mono))
     }
 }

@@ -28,7 +28,7 @@ use crate::markers::Markers;
 use crate::topics::ImageTopics;
 
 const LINK: LinkId = LinkId(Uuid::from_u128(77));
-pub(super) const NOW: Now = Now { mono: 5_000, wall: 1_700_000_000_000 };
+pub(super) const NOW: Now = Now::exactly(5_000, 1_700_000_000_000);
 
 /// This broker coordinates all groups, in one partition.
 fn linked(state: LinkState) -> MetadataImage {

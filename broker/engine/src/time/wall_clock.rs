@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use transport::clock;
 
-use crate::time::clocks::{Clocks, Middle, WallTime};
+use crate::time::clocks::{Clocks, LeapGuard, Middle, WallTime};
 
 const UNKNOWN: i64 = i64::MIN;
 
@@ -18,6 +18,7 @@ pub struct WallClock(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     clocks: Mutex<Clocks>,
+    leaps: Mutex<LeapGuard>,
     /// The bounds of a [`Middle`]. They are not updated atomically together, which is harmless because they hardly
     /// change between heartbeats.
     low: AtomicI64,
@@ -29,7 +30,13 @@ struct Inner {
 impl Default for Inner {
     fn default() -> Self {
         let unknown = || AtomicI64::new(UNKNOWN);
-        Self { clocks: Mutex::default(), low: unknown(), high: unknown(), warned: AtomicBool::new(false) }
+        Self {
+            clocks: Mutex::default(),
+            leaps: Mutex::default(),
+            low: unknown(),
+            high: unknown(),
+            warned: AtomicBool::new(false),
+        }
     }
 }
 
@@ -44,6 +51,7 @@ impl WallClock {
         self.0.low.store(middle.low, Ordering::Relaxed);
         self.0.high.store(middle.high, Ordering::Relaxed);
         drop(clocks);
+        self.0.leaps.lock().follow(middle.time(own, now), now);
         let ahead = middle.ahead(own, now);
         if self.0.warned.swap(ahead != 0, Ordering::Relaxed) == (ahead != 0) {
             return;
@@ -67,5 +75,12 @@ impl WallClock {
     pub fn time(&self) -> WallTime {
         let wall_ms = clock::wall_ms();
         self.middle().map_or(WallTime::exactly(wall_ms), |middle| middle.time(wall_ms, clock::now()))
+    }
+
+    /// The time for state that expires. What is dated by its `latest` and aged by its `earliest` never expires early
+    /// because one clock is wrong, or because all leap ahead.
+    pub fn time_for_expiry(&self) -> WallTime {
+        let guard = *self.0.leaps.lock();
+        guard.widen(self.time(), clock::now())
     }
 }

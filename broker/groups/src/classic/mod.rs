@@ -261,7 +261,7 @@ impl ClassicGroup {
 
     fn enter(&mut self, phase: ClassicGroupState, now: Now) {
         self.phase = phase;
-        self.since = now.wall;
+        self.since = now.latest;
     }
 
     /// Whether nothing is left of it, in memory or in the log.

@@ -43,7 +43,7 @@ impl ConsumerGroup {
             let pause = u64::try_from(size / ASSIGNED_PER_PAUSE_MS).unwrap_or(u64::MAX);
             self.assign_from = step.now.mono + pause.min(ASSIGNMENT_PAUSE_MS_MAX);
         }
-        (self.target_epoch, self.assigned_at) = (self.epoch, step.now.wall);
+        (self.target_epoch, self.assigned_at) = (self.epoch, step.now.latest);
         let change = self.target_epoch_change();
         self.write(step, change);
     }

@@ -101,6 +101,23 @@ fn offsets_age_from_the_time_when_the_last_member_leaves_under_both_protocols() 
 }
 
 #[test]
+fn no_offset_expires_early_because_a_clock_leaps_ahead_or_was_behind_at_the_commit() {
+    let error_ms = (8 * DAY_MS).cast_signed();
+    for (at_commit, later) in [(0, error_ms), (-error_ms, 0)] {
+        for retention_time_ms in [-1, (7 * DAY_MS).cast_signed()] {
+            let mut world = World::new();
+            world.clock_error_ms = at_commit;
+            assert_eq!(world.commit(4, OffsetCommitRequest { retention_time_ms, ..commit("", -1, 0, 9) }), 0);
+            world.clock_error_ms = later;
+            world.pass(6 * DAY_MS);
+            assert_eq!(world.committed(0).committed_offset, 9, "{at_commit}, {retention_time_ms}");
+            world.pass(2 * DAY_MS);
+            assert_eq!(world.committed(0).committed_offset, -1, "{at_commit}, {retention_time_ms}");
+        }
+    }
+}
+
+#[test]
 fn groups_that_nobody_uses_any_more_leave_nothing_behind() {
     let mut world = World::new();
     for group in 0..500 {

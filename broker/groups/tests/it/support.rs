@@ -208,6 +208,8 @@ pub(crate) struct World {
     pub(crate) log: Vec<Record>,
     pub(crate) topics: Metadata,
     pub(crate) ms: u64,
+    /// How far the wall clock is ahead of the only controller's, ms.
+    pub(crate) clock_error_ms: i64,
     /// Who sends the next requests.
     pub(crate) user: &'static str,
     /// From where.
@@ -232,6 +234,7 @@ impl World {
             log: Vec::new(),
             topics,
             ms: 0,
+            clock_error_ms: 0,
             user: "app",
             address: None,
             connection: None,
@@ -244,7 +247,9 @@ impl World {
     }
 
     pub(crate) fn now(&self) -> Now {
-        Now { mono: 5_000 + self.ms, wall: BEGIN + i64::try_from(self.ms).expect("tests are short") }
+        let right = BEGIN + i64::try_from(self.ms).expect("tests are short");
+        let wall = right + self.clock_error_ms;
+        Now { mono: 5_000 + self.ms, wall, earliest: wall.min(right), latest: wall.max(right) }
     }
 
     fn carry_out(&mut self, effects: Vec<Effect>) {

@@ -307,6 +307,16 @@ fn a_producer_whose_transactional_id_may_be_lost_cannot_begin_again() {
 }
 
 #[test]
+fn a_clock_that_leaps_ahead_does_not_end_the_fencing_of_lost_ids() {
+    let old = image().cluster.first_producer_id(BrokerEpoch(1)).expect("it fits");
+    let (mut world, _) = World::with_lineage();
+    world.log.clear();
+    world.lead_in(&elected(true));
+    world.clock_error_ms = 2 * world.settings.id_expiration_ms;
+    assert_eq!(world.init(Some((old, 0))).err(), Some(KafkaError::ProducerFenced.code()));
+}
+
+#[test]
 fn a_transaction_whose_abort_a_recovery_has_lost_cannot_commit() {
     let after = recovered_and_unconfirmed();
     // The log has only the producer, or its transaction too.

@@ -77,7 +77,7 @@ pub(crate) struct World {
     /// Every record so far.
     pub(crate) log: Vec<Record>,
     pub(crate) ms: u64,
-    /// How far the wall clock is ahead, ms.
+    /// How far the wall clock is ahead of the only controller's, ms.
     pub(crate) clock_error_ms: i64,
     /// Markers that are on their way.
     pub(crate) marks: Vec<WriteMarkers>,
@@ -132,8 +132,9 @@ impl World {
     }
 
     pub(crate) fn now(&self) -> Now {
-        let wall = BEGIN + self.clock_error_ms + i64::try_from(self.ms).expect("tests are short");
-        Now { mono: 5_000 + self.ms, wall }
+        let right = BEGIN + i64::try_from(self.ms).expect("tests are short");
+        let wall = right + self.clock_error_ms;
+        Now { mono: 5_000 + self.ms, wall, earliest: wall.min(right), latest: wall.max(right) }
     }
 
     pub(crate) fn carry_out(&mut self, effects: Vec<Effect>) {

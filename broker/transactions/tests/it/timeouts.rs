@@ -107,6 +107,21 @@ fn unused_transactional_ids_are_forgotten_and_leave_nothing_behind() {
     assert_eq!(world.add(3, renewed, 0), 0);
 }
 
+#[test]
+fn no_id_expires_early_because_a_clock_leaps_ahead_or_was_behind_at_its_last_use() {
+    let error_ms = (8 * DAY_MS).cast_signed();
+    for (at_use, later) in [(0, error_ms), (-error_ms, 0)] {
+        let mut world = World::new();
+        world.clock_error_ms = at_use;
+        world.init(None).expect("it is the first");
+        world.clock_error_ms = later;
+        for (passed_ms, known) in [(6 * DAY_MS, 1), (2 * DAY_MS, 0)] {
+            world.pass(passed_ms);
+            assert_eq!(world.replayed().snapshot(None, usize::MAX).len(), known, "{at_use}");
+        }
+    }
+}
+
 /// A broker refuses requests while thousands of appends wait.
 #[test]
 fn ids_are_forgotten_together_and_a_part_at_a_time() {

@@ -209,7 +209,7 @@ impl Process {
     }
 
     pub(super) fn coordinators_time(&self, now: Millis) -> groups::Now {
-        groups::Now { mono: self.setup.clock.shows(now), wall: self.wall(now).ms }
+        groups::Now::exactly(self.setup.clock.shows(now), self.wall(now).ms)
     }
 
     /// When a coordinator wants its next turn, on this node's clock.

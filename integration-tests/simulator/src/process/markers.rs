@@ -86,7 +86,7 @@ impl Process {
     /// Coordinators ask for the markers that are due.
     pub(super) fn send_markers(&mut self, now: Millis) {
         let (image, who, mono) = (self.core.image().clone(), self.who(), self.setup.clock.shows(now));
-        let time = groups::Now { mono, wall: self.wall(now).ms };
+        let time = groups::Now::exactly(mono, self.wall(now).ms);
         let Coordinators { running, .. } = transactions::Coordinator::of(self);
         let mut sent = Vec::new();
         for (at, _, hosted) in running.iter_mut() {
@@ -127,7 +127,7 @@ impl Process {
         let Some((call, _)) = hosted.jobs.calls.remove(&number) else { return };
         let outcome = outcome.map_err(|code| ApiError::new(code, "no answer"));
         for done in hosted.jobs.markers.answered(call, outcome, mono) {
-            hosted.core.done(done, groups::Now { mono, wall });
+            hosted.core.done(done, groups::Now::exactly(mono, wall));
         }
     }
 

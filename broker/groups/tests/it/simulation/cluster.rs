@@ -39,7 +39,7 @@ impl Cluster {
     }
 
     fn now(&self) -> Now {
-        Now { mono: 1 + self.ms, wall: BEGIN + i64::try_from(self.ms).expect("it ends soon") }
+        Now::exactly(1 + self.ms, BEGIN + i64::try_from(self.ms).expect("it ends soon"))
     }
 
     fn carry_out(&mut self, effects: Vec<Effect>) {
