@@ -18,6 +18,7 @@ use crate::limits::{
     RECOMPRESSED_BYTES_MAX, SCHEMA_CONTEXT_BYTES_MAX, SCHEMA_CONTEXTS_MAX, SCHEMA_FORMAT_RECORDS, SCHEMA_ID_GAP,
     SCHEMA_IDS_REFUSED_MS,
 };
+use broker_engine::time::clocks::WallTime;
 
 /// The subjects of skip records begin with this. Each has its own, so that compaction keeps all of them.
 const SUBJECT: &str = "_seawall_skipped_ids_";
@@ -292,9 +293,12 @@ impl Scan {
     }
 
     /// Whether batches have to be looked into: a registry may have chosen an id before it has read the skip record.
-    pub(crate) fn is_wary(&self, now_ms: i64) -> bool {
+    /// It is enough that the record is recent by one of the clocks that may be right.
+    pub(crate) fn is_wary(&self, now: WallTime) -> bool {
         match self.found {
-            Found::SkipRecord { at_ms, .. } => now_ms.abs_diff(at_ms) < SCHEMA_IDS_REFUSED_MS,
+            Found::SkipRecord { at_ms, .. } => {
+                [now.ms, now.earliest, now.latest].iter().any(|ms| ms.abs_diff(at_ms) < SCHEMA_IDS_REFUSED_MS)
+            }
             Found::Exhausted => true,
             _ => self.is_undecided(),
         }
@@ -364,7 +368,16 @@ mod tests {
         let scan = written_in(5);
         assert!(!scan.needs_skip_record(true) && scan.is_done());
         assert_eq!([7, 8, 999_999, 1_000_001].map(|id| scan.judge(&schema(id)).is_ok()), [true, false, false, true]);
-        assert!(scan.is_wary(NOW) && !scan.is_wary(NOW + SCHEMA_IDS_REFUSED_MS.cast_signed()), "imports work later");
+        let later = WallTime::exactly(NOW + SCHEMA_IDS_REFUSED_MS.cast_signed());
+        assert!(scan.is_wary(WallTime::exactly(NOW)) && !scan.is_wary(later), "imports work later");
+    }
+
+    #[test]
+    fn skipped_ids_stay_refused_when_a_clock_leaps() {
+        let scan = read(&[(0, schema(7)), (5, skip_record("", 1_000_000, NOW).expect("it is small"))]);
+        for ms in [NOW - 3_600_000, NOW + 3_600_000] {
+            assert!(scan.is_wary(WallTime { ms, earliest: ms.min(NOW), latest: ms.max(NOW) }));
+        }
     }
 
     #[test]
@@ -390,7 +403,7 @@ mod tests {
     fn no_new_id_is_taken_if_none_are_left_to_skip() {
         let mut scan = read(&[(0, schema(i32::MAX - 5))]);
         scan.give_up();
-        assert!(scan.is_wary(NOW) && scan.judge(&schema(i32::MAX - 5)).is_ok());
+        assert!(scan.is_wary(WallTime::exactly(NOW)) && scan.judge(&schema(i32::MAX - 5)).is_ok());
         assert!(scan.judge(&schema(i32::MAX - 4)).is_err());
     }
 
@@ -420,7 +433,7 @@ mod tests {
     fn a_topic_in_another_format_gets_no_skip_record() {
         let other = (0, one(r#"["SCHEMA","s"]"#, Some(r#"{"id":3}"#)));
         assert!(!read(std::slice::from_ref(&other)).needs_skip_record(false) && !is_of_registry(&other.1));
-        assert!(!read(&vec![other.clone(); SCHEMA_FORMAT_RECORDS]).is_wary(NOW));
+        assert!(!read(&vec![other.clone(); SCHEMA_FORMAT_RECORDS]).is_wary(WallTime::exactly(NOW)));
         assert!(read(&[other, (0, one(r#"{"keytype":"NOOP","magic":0}"#, None))]).needs_skip_record(false));
         assert!(!read(&[]).needs_skip_record(false) && read(&[]).needs_skip_record(true));
     }

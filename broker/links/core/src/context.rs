@@ -39,7 +39,7 @@ impl Out {
     pub(crate) fn new(seed: u64) -> Self {
         // Jobs are numbered from a random start, so that a result for an earlier coordinator matches none.
         let last_job = mix(!seed) >> 1;
-        Self { effects: Vec::new(), jobs: BTreeMap::new(), last_job, random: mix(seed), now: Now { mono: 0, wall: 0 } }
+        Self { effects: Vec::new(), jobs: BTreeMap::new(), last_job, random: mix(seed), now: Now::exactly(0, 0) }
     }
 
     pub(crate) fn take(&mut self) -> Vec<Effect> {
@@ -230,6 +230,11 @@ impl Moment {
 
 pub(crate) fn since_wall(wall: i64, now: Now) -> Millis {
     now.wall.saturating_sub(wall).max(0).unsigned_abs()
+}
+
+/// Like [`since_wall`], but a clock that is ahead does not add to it.
+pub(crate) fn surely_since(wall: i64, now: Now) -> Millis {
+    now.earliest.saturating_sub(wall).max(0).unsigned_abs()
 }
 
 /// Something that keeps failing.

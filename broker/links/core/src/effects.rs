@@ -14,6 +14,17 @@ pub struct Now {
     pub mono: Millis,
     /// Milliseconds since 1970. It is stored, so that the next coordinator can tell how old a cut is.
     pub wall: i64,
+    /// The earliest that `wall` may really be. Waits after which records are deleted end by this time.
+    pub earliest: i64,
+    /// The latest that it may be. Those waits begin at this time.
+    pub latest: i64,
+}
+
+impl Now {
+    /// A time on which all clocks agree.
+    pub const fn exactly(mono: Millis, wall: i64) -> Self {
+        Self { mono, wall, earliest: wall, latest: wall }
+    }
 }
 
 /// Identifies a request whose response is pending.

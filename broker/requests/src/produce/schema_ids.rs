@@ -102,7 +102,7 @@ async fn refuse_skipped(context: &Context, image: &MetadataImage, term: Term, ba
     for prefix in prefixes? {
         scans.push(settle(context, image, (term, &prefix), true).await?);
     }
-    scans.retain(|scan| scan.is_wary(context.wall.time().ms));
+    scans.retain(|scan| scan.is_wary(context.wall.time_for_expiry()));
     decode(context, move || scans.iter().try_for_each(|scan| scan.judge(&batch))).await?
 }
 

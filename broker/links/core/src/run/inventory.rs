@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use super::shared::Shared;
 use crate::catalog::seen::Seen;
 use crate::catalog::{Follower, Waits, own_configs};
-use crate::context::{Cx, Moment};
+use crate::context::{Cx, Moment, surely_since};
 use crate::lane::Lane;
 use crate::limits::{CONFIGS_PER_COMMAND, FINDINGS_LISTED_MAX};
 use crate::store::Kind;
@@ -60,7 +60,8 @@ pub(super) fn load(cx: &Cx) -> Follower {
     follower.seen.add_named(&right_names(cx));
     for (id, row) in topic_rows(cx) {
         let read = |wait: ConfigWait| {
-            Some(((id, definition(&wait.key)?.key), (wait.value, Moment::of_wall(wait.since_wall, cx.now))))
+            let since = Moment::ago(surely_since(wait.since_wall, cx.now), cx.now);
+            Some(((id, definition(&wait.key)?.key), (wait.value, since)))
         };
         follower.waits.extend(row.waits.into_iter().filter_map(read));
     }
@@ -75,7 +76,7 @@ pub(super) fn save(cx: &mut Cx, follower: &mut Follower, catalog: &Catalog) {
     let (stored, mut topics) = (topic_rows(cx), TopicRows::new());
     for ((id, key), (value, since)) in &follower.waits {
         let known = stored.get(id).and_then(|row| row.waits.iter().find(|old| old.key == *key && old.value == *value));
-        let since_wall = known.map_or(cx.now.wall.saturating_sub_unsigned(since.age(cx.now)), |old| old.since_wall);
+        let since_wall = known.map_or(cx.now.latest.saturating_sub_unsigned(since.age(cx.now)), |old| old.since_wall);
         topics.entry(*id).or_default().waits.push(ConfigWait {
             key: (*key).to_owned(),
             value: value.clone(),
@@ -177,7 +178,7 @@ pub(super) struct Inheriting {
 
 impl Inheriting {
     pub(super) fn advance(&mut self, cx: &mut Cx, shared: &Shared) {
-        let has_waited = self.next_wall.is_some_and(|wall| wall <= cx.now.wall);
+        let has_waited = self.next_wall.is_some_and(|wall| wall <= cx.now.earliest);
         if self.compared.replace(cx.image.batch_no) != Some(cx.image.batch_no) || has_waited {
             self.compare(cx, shared);
         }
@@ -209,7 +210,7 @@ impl Inheriting {
             });
             for wait in &row.waits {
                 let ends = wait.since_wall.saturating_add_unsigned(grace_ms);
-                if ends > cx.now.wall {
+                if ends > cx.now.earliest {
                     self.next_wall = Some(self.next_wall.map_or(ends, |other| other.min(ends)));
                 } else if let Some(present) = value_of_link(cx.image, *id, &wait.key) {
                     self.due.insert((*id, wait.key.clone(), present.to_owned()), Some(wait.value.clone()));

@@ -9,7 +9,7 @@ use super::role::Role;
 use super::shared::Shared;
 use super::{claims, deleted_lists, hand_back, is_kafka, late_imports, own_names, witness};
 use crate::catalog::suspension;
-use crate::context::{Cx, Moment, partitions_of, since_wall};
+use crate::context::{Cx, Moment, partitions_of, surely_since};
 use crate::limits::{HOLD_BACK_MS, ROOM_AGAIN_MS};
 
 pub(super) fn steer(cx: &mut Cx, shared: &mut Shared, role: &Role) {
@@ -183,7 +183,7 @@ fn next_upkeep(cx: &Cx, shared: &Shared, role: &Role) -> Option<Link> {
 /// Surveys come often enough to notice when one of these times has passed.
 fn should_hold_back(cx: &Cx, shared: &Shared) -> bool {
     let (link, now) = (cx.link, cx.now);
-    let is_overdue = since_wall(shared.memo.confirmed_wall, now) >= HOLD_BACK_MS;
+    let is_overdue = surely_since(shared.memo.confirmed_wall, now) >= HOLD_BACK_MS;
     if link.holds_back {
         return !is_overdue && shared.surveys.seen.short_of_room.is_none();
     }

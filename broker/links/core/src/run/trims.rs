@@ -16,7 +16,7 @@ use protocol::rpc::pb::links::v1::{PartitionOutcome, SwitchKind, Trim, broker_re
 use std::collections::BTreeMap;
 
 use super::shared::Shared;
-use crate::context::{Cx, numbered, since_wall, topics_of};
+use crate::context::{Cx, numbered, surely_since, topics_of};
 use crate::limits::{FINDINGS_NAMED_MAX, ROUND_MS};
 use crate::pending::Pending;
 use crate::store::{Kind, key};
@@ -86,7 +86,7 @@ impl Trims {
             row.note(cx, shared, newest, topic);
             let open = row.wait(cx, shared, topic);
             self.waiting.extend((!open.is_empty()).then_some(topic.id));
-            if may_trim && is_confirmed && since_wall(row.wall, cx.now) >= grace_ms {
+            if may_trim && is_confirmed && surely_since(row.wall, cx.now) >= grace_ms {
                 due.extend(open.into_iter().filter(|(at, _)| shared.surveys.seen.get(*at).is_some()));
             }
             if (0..).zip(&row.latest).any(|(partition, latest)| row.start_here(partition).unwrap_or(0) < *latest) {
@@ -172,7 +172,7 @@ impl Starts {
             (self.wall, self.offsets) = if open.is_empty() {
                 (0, Vec::new())
             } else {
-                (cx.now.wall, limits.iter().map(|(_, limit)| *limit).collect())
+                (cx.now.latest, limits.iter().map(|(_, limit)| *limit).collect())
             };
         }
         open

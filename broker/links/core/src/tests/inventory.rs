@@ -114,6 +114,19 @@ fn a_delayed_change_outlasts_a_switchover_unless_an_operator_sets_the_config() {
 }
 
 #[test]
+fn a_clock_that_leaps_ahead_does_not_end_the_wait_of_a_change_at_a_mirror_or_at_an_owner() {
+    let mut world = with_delayed_change();
+    world.clock_error_ms = 3_600_000;
+    world.restart(1);
+    world.run(3_000);
+    assert!(!own(&world, 1).contains(&SHORT));
+    switch_to(&mut world, 1);
+    assert!(!own(&world, 1).contains(&SHORT));
+    world.run(25_000);
+    assert!(own(&world, 1).contains(&SHORT));
+}
+
+#[test]
 fn a_mistaken_default_of_the_former_owner_deletes_nothing_after_a_switchover() {
     let mut world = World::linked(&terms());
     world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "30000");

@@ -138,7 +138,7 @@ fn end(high_watermark: u64, last_epoch: u32) -> PartitionEnd {
 
 fn pending(second: u64, partitions: Vec<PartitionEnd>) -> Result<Pending, String> {
     let topics = vec![TopicEnds { topic_id: topic_id_bytes(id(1)), partitions }];
-    let (cut, asked) = (Cut { id: second + 1, topics, ..Cut::default() }, Now { mono: second * 1_000, wall: 0 });
+    let (cut, asked) = (Cut { id: second + 1, topics, ..Cut::default() }, Now::exactly(second * 1_000, 0));
     Pending::new(cut, asked, &terms(), &terms()).map_err(|error| error.field)
 }
 

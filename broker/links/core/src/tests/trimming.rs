@@ -36,6 +36,37 @@ fn assert_revives_twenty(report: &SwitchReport, fate: &str) {
 }
 
 #[test]
+fn no_trim_is_made_early_because_a_clock_leaps_ahead_or_was_behind() {
+    for (at_trim, later) in [(0, 3_600_000), (-3_600_000, 0)] {
+        let mut world = World::linked(&terms());
+        world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "20000");
+        world.clock_error_ms = at_trim;
+        trim(&mut world, 10);
+        world.run(3_000);
+        world.clock_error_ms = later;
+        for (passed_ms, start) in [(5_000, 0), (20_000, 10)] {
+            world.run(passed_ms);
+            assert_eq!(world.sites[1].log(orders(0)).start, start, "{at_trim}");
+        }
+    }
+}
+
+#[test]
+fn retention_waits_for_a_mirror_that_is_cut_off_although_a_clock_leaps_ahead() {
+    let holds_back = |world: &World| world.sites[0].link().is_some_and(|link| link.holds_back);
+    let mut world = World::linked(&terms());
+    world.run(3_000);
+    world.is_disconnected = true;
+    world.run(3_000);
+    world.clock_error_ms = 2 * 86_400_000;
+    world.run(10_000);
+    assert!(holds_back(&world));
+    world.wall_origin += std::mem::take(&mut world.clock_error_ms);
+    world.run(10_000);
+    assert!(!holds_back(&world), "that time has really passed");
+}
+
+#[test]
 fn after_a_switchover_each_trim_is_made_when_its_time_has_come() {
     let mut world = waiting();
     trim(&mut world, 20);
