@@ -626,14 +626,19 @@ impl<Io: CoreIo> ShardCore<Io> {
     fn believed_ms(&mut self, now: Now) -> i64 {
         let wall = self.io.wall_ms();
         let clock = self.housekeeping.retention_clock.get_or_insert_with(|| RetentionClock::new(now.at, wall));
-        clock.now_ms(now.at, wall)
+        // That clock cannot notice a wall clock that was ahead from the start.
+        let reached = self.io.arrival().earliest.saturating_add(limits::CLOCK_TOLERANCE_MS);
+        clock.now_ms(now.at, wall).min(reached)
     }
 
     fn retain(&mut self, now: Now) {
         let believed = self.believed_ms(now);
         let unbelieved = self.io.wall_ms().saturating_sub(believed);
         if unbelieved > limits::RETENTION_UNBELIEVED_WARN_MS {
-            tracing::warn!(unbelieved_ms = unbelieved, "the wall clock leapt ahead: retention does not go by it");
+            tracing::warn!(
+                unbelieved_ms = unbelieved,
+                "the wall clock leapt, or is ahead of the controllers': retention does not go by it"
+            );
         }
         metrics::gauge!(RETENTION_UNBELIEVED_MS, "shard" => self.shard.0.to_string()).set(unbelieved as f64);
         let (mut needs, mut configs, mut notices) = (Vec::new(), BTreeMap::new(), Vec::new());

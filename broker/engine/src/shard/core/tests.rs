@@ -17,6 +17,7 @@ use broker_replica::Checkpoint;
 use broker_replica::effect::{LogEndReport, ToLeader};
 use broker_replica::lease::Lease;
 use log::data_dir::{Expected, Identity, Role};
+use log::retention::Arrival;
 use log::storage::Storage;
 use log::storage::memory::{Call, Fault, MemStorage, Op as DiskOp};
 use log::{FlushJob, LogConfig, Progress};
@@ -50,6 +51,8 @@ struct TestIo {
     lent: Option<VecDeque<Box<Partition>>>,
     subscriptions: Vec<FollowerLog>,
     mends: bool,
+    /// How far the wall clock is ahead of the only controller's, ms.
+    ahead_ms: i64,
 }
 
 impl PartitionIo for TestIo {
@@ -73,6 +76,10 @@ impl PartitionIo for TestIo {
     }
     fn wall_ms(&self) -> i64 {
         clock::wall_ms()
+    }
+    fn arrival(&self) -> Arrival {
+        let latest = self.wall_ms();
+        Arrival { earliest: latest - self.ahead_ms, latest }
     }
     fn to_leader(&mut self, _: TopicPartition, _: BrokerId, message: ToLeader) {
         if let ToLeader::Subscribe(subscription) = message {
@@ -198,6 +205,16 @@ fn quiet_partitions_need_no_housekeeping_and_gauges_stay_right() {
     let expected = counted(&mut core);
     assert_eq!(core.housekeeping.gauges, expected);
     assert_eq!(core.housekeeping.gauges.partitions, 1);
+}
+
+#[test]
+fn retention_does_not_go_by_a_clock_that_is_ahead_of_the_controllers_from_the_start() {
+    let (mut core, day) = (core(&MemStorage::new()), 86_400_000);
+    let own = clock::wall_ms();
+    core.io.ahead_ms = 8 * day;
+    assert!((own - 8 * day..own - 7 * day).contains(&core.believed_ms(NOW)));
+    core.io.ahead_ms = 0;
+    assert!(core.believed_ms(NOW) > own - day, "the controller's clock was wrong, and has been corrected");
 }
 
 #[test]
