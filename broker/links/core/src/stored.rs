@@ -311,6 +311,9 @@ pub(crate) struct Loss {
     /// No copy was given up for it, so it does not delay a new one.
     #[prost(bool, tag = "6")]
     pub(crate) allows_recopy: bool,
+    /// An unproven copy was replaced, so consumers here may have read other records than the source has.
+    #[prost(bool, tag = "7")]
+    pub(crate) needs_rereading: bool,
 }
 
 /// Offsets that the source has deleted before they were copied.

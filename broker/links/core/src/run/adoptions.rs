@@ -9,16 +9,19 @@
 use bytes::Bytes;
 use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
+use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
 use protocol::rpc::pb::cuts::v1::PartitionEnd;
 use protocol::rpc::pb::links::v1::CopyState;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::problems::first_of;
+use super::reports::is_shown;
 use super::shared::Shared;
-use super::tombstones::{copy_anew, is_ordered, tombstone_ms};
+use super::tombstones::{copy_anew, is_ordered, name_in, tombstone_ms};
 use crate::context::{Cx, numbered};
-use crate::limits::{DELETED_TOPICS_MAX, PARTITIONS_PER_COMMAND};
+use crate::limits::{DELETED_TOPICS_MAX, FINDINGS_NAMED_MAX, PARTITIONS_PER_COMMAND};
 use crate::pending::Pending;
 use crate::stored::Memo;
 use crate::survey::Log;
@@ -109,11 +112,25 @@ pub(super) fn settle_unproven(
         shared.memo.unproven.retain(|other| *other != marked);
         if !partitions.is_empty() {
             copy_anew(cx, shared, topic, &partitions, "its old copy cannot be shown to have the source's records");
+            shared.memo.losses.last_mut().expect("a loss was just noted").needs_rereading = true;
         }
     }
     unprovable.retain(|key| shared.memo.unproven.iter().any(|id| key.starts_with(id)));
     shared.memo.unprovable = Vec::from_iter(unprovable);
     shared.save_losses(cx);
+}
+
+/// The clause of `link-overtaken` about the unproven copies that were replaced. Their consumers notice nothing: the new copy has the same
+/// leader epochs, and the source cannot say where the logs part.
+pub(super) fn rereading(shared: &Shared, image: &MetadataImage) -> Option<String> {
+    let mut losses = shared.memo.losses.iter().filter(|loss| loss.needs_rereading && is_shown(loss.wall));
+    let names: Vec<_> = losses.by_ref().take(FINDINGS_NAMED_MAX).map(|loss| name_in(image, loss)).collect();
+    (!names.is_empty()).then(|| {
+        let names = first_of(&names.join(", "), 1 + losses.count());
+        format!(
+            "; consumers in this cluster may have read other records than the source has, and must read {names} again from the start"
+        )
+    })
 }
 
 /// Whether either cluster has compacted offsets that this log has. An earlier leader may then have copied on without a comparison.

@@ -8,6 +8,7 @@ use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::links::v1::{CopyState, SwitchKind};
 use std::collections::BTreeMap;
 
+use super::adoptions::rereading;
 use super::describe::{cut_age_ms, lag};
 use super::following::topics_left_out;
 use super::late_imports;
@@ -410,7 +411,8 @@ fn of_losses(shared: &Shared, list: &mut List, image: &MetadataImage) {
         shared.memo.losses.iter().filter(|loss| is_shown(loss.wall) || (will_mend && is_unmended(image, loss)));
     if let Some(loss) = losses.clone().next_back() {
         let cure = "the old logs are in strays/ on the brokers here; keep records for longer at the source, or the lag shorter";
-        list.add("link-overtaken", false, first_of(&text_of(image, loss), losses.count()), cure);
+        let message = first_of(&text_of(image, loss), losses.count()) + &rereading(shared, image).unwrap_or_default();
+        list.add("link-overtaken", false, message, cure);
     }
 }
 

@@ -121,14 +121,24 @@ impl Shared {
     }
 
     /// Replaces a topic's report. Skipped offsets that are still shown pass to the new one, so `message` must name them.
+    /// The need to read the topic again passes to it too.
     /// Call [`Self::save_losses`] after the last one of a step.
     pub(super) fn note_loss(&mut self, cx: &Cx, topic: TopicId, message: String, warns_of_deleted_keys: bool) {
         let (topic_id, losses) = (topic_id_bytes(topic), &mut self.memo.losses);
         let last = losses.iter().find(|loss| loss.topic_id == topic_id && is_shown(loss.wall));
         let skipped = last.and_then(|loss| loss.skipped);
+        let needs_rereading = last.is_some_and(|loss| loss.needs_rereading);
         losses.retain(|loss| loss.topic_id != topic_id);
         self.reports.losses.insert(topic_id.clone(), cx.now.mono);
-        losses.push(Loss { topic_id, wall: date(cx.now), message, warns_of_deleted_keys, skipped, ..Loss::default() });
+        losses.push(Loss {
+            topic_id,
+            wall: date(cx.now),
+            message,
+            warns_of_deleted_keys,
+            skipped,
+            needs_rereading,
+            ..Loss::default()
+        });
     }
 
     /// Stores the memo. However many losses there are, each stays while it is reported or asks for a new copy.

@@ -441,7 +441,7 @@ pub(super) fn deleted_keys(cx: &Cx, shared: &Shared) -> Vec<String> {
     worded.iter().map(|loss| loss.message.clone()).chain(others).chain(waiting).collect()
 }
 
-fn name_in<'i>(image: &'i MetadataImage, loss: &Loss) -> &'i str {
+pub(super) fn name_in<'i>(image: &'i MetadataImage, loss: &Loss) -> &'i str {
     topic_id(&loss.topic_id).ok().and_then(|id| image.topics.get(id)).map_or("(purged)", |topic| topic.name.as_str())
 }
 

@@ -16,6 +16,7 @@ use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, PatternL
 use protocol::rpc::pb::links::v1::{DescribeLinksRequest, coordinator_response::Response};
 use protocol::rpc::pb::links::v1::{SwitchLinkRequest, SwitchReport};
 
+use super::reports::overtake;
 use super::site::Entry;
 use super::switching::with_every_crash;
 use super::world::{World, orders, terms};
@@ -1101,6 +1102,28 @@ fn what_cannot_be_compared_is_copied_anew_once_the_owner_lacks_metadata_that_the
         assert_eq!((rewinds(&world), has(&mut world, 1, "link-overtaken")), (expected, expected == 1));
         assert!(world.describe(1).rpo_ms.is_some_and(|rpo_ms| rpo_ms < 3_000));
     }
+}
+
+fn asks_to_read_again(world: &mut World) -> bool {
+    let words = "may have read other records than the source has, and must read shop.orders again";
+    world.describe(1).problems.iter().any(|it| it.kind == "link-overtaken" && it.message.contains(words))
+}
+
+#[test]
+fn consumers_have_to_read_a_topic_again_only_if_a_copy_that_cannot_be_compared_was_replaced() {
+    let mut world = with_tenure(compacted(false));
+    world.restart(1);
+    begin_tenure(&mut world, 2, 1);
+    world.run(8_000);
+    assert!(asks_to_read_again(&mut world));
+    world.restart(1);
+    world.run(3_000);
+    overtake(&mut world);
+    assert!(asks_to_read_again(&mut world), "neither another coordinator nor a later report hides it");
+
+    let mut world = World::linked(&terms());
+    overtake(&mut world);
+    assert!(has(&mut world, 1, "link-overtaken") && !asks_to_read_again(&mut world));
 }
 
 #[test]

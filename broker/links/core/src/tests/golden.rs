@@ -68,6 +68,12 @@ fn a_memo_with_a_warning_of_deleted_keys() {
 }
 
 #[test]
+fn a_memo_with_a_topic_that_has_to_be_read_again() {
+    let memo = Memo { losses: vec![Loss { needs_rereading: true, ..Loss::default() }], ..Memo::default() };
+    check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 3a02 3801"));
+}
+
+#[test]
 fn a_switch() {
     let outcome = PartitionOutcome {
         topic: "t".to_owned(),

@@ -31,7 +31,7 @@ fn assert_lasts_a_day(world: &mut World, kind: &str, step_ms: i64) {
     assert!(!is_shown(world), "it has come back after a step of {step_ms} ms");
 }
 
-fn overtake(world: &mut World) {
+pub(super) fn overtake(world: &mut World) {
     let pause = |is_paused| AlterLinkRequest { is_paused: Some(is_paused), ..AlterLinkRequest::default() };
     world.alter(1, pause(true)).unwrap();
     world.run(2_000);
