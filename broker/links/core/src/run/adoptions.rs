@@ -2,14 +2,16 @@
 //!
 //! That is a deleted topic which the link brings back, since it may come from a restore or another link; and every topic once the owner's
 //! logs were replaced. The fetchers find a difference by comparing batches, but compaction can leave none to compare, and can have removed
-//! tombstones that the log never got.
+//! tombstones that the log never got. Nor do they find a hole in the middle of a log, so one that may have a hole is always emptied.
 //!
 //! Invariant: such a topic is marked as *unproven*, and is in no new cut until its last batches were found equal or it has been emptied.
 
 use bytes::Bytes;
 use protocol::ids::{Millis, TopicId, TopicPartition};
+use protocol::metadata::backup::{Restore, RestoreState};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
 use protocol::rpc::pb::cuts::v1::PartitionEnd;
@@ -33,6 +35,7 @@ pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, changes: &[Change])
     let is_deleted = |id: &Bytes| topic(id).is_some_and(|topic| !topic.is_live() && topic.is_restorable());
     let mut own: BTreeSet<_> = shared.memo.own_deletions.iter().filter(|id| is_deleted(id)).cloned().collect();
     let mut unproven: BTreeSet<_> = shared.memo.unproven.iter().filter(|id| topic(id).is_some()).cloned().collect();
+    let mut has_new_unprovable = false;
     for change in changes {
         match change {
             Change::DeleteMirror(old) if own.len() < DELETED_TOPICS_MAX => {
@@ -43,14 +46,38 @@ pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, changes: &[Change])
                 // A coordinator of an older release would drop both lists.
                 let is_marked = image.cluster.allows(Feature::DistinctEpochs);
                 unproven.extend(is_marked.then(|| new.topic_id.clone()));
+                // This is stored now, because the change overwrites the epochs that show a restore.
+                let is_unprovable = is_marked && topic(&new.topic_id).is_some_and(|old| may_have_holes(image, old));
+                if is_unprovable && !shared.memo.unprovable.contains(&new.topic_id) {
+                    shared.memo.unprovable.push(new.topic_id.clone());
+                    has_new_unprovable = true;
+                }
             }
             _ => {}
         }
     }
-    if !own.iter().eq(&shared.memo.own_deletions) || !unproven.iter().eq(&shared.memo.unproven) {
+    if has_new_unprovable || !own.iter().eq(&shared.memo.own_deletions) || !unproven.iter().eq(&shared.memo.unproven) {
         (shared.memo.own_deletions, shared.memo.unproven) = (Vec::from_iter(own), Vec::from_iter(unproven));
         shared.save_memo(cx);
     }
+}
+
+/// Whether a restore or a salvage may have left out records. A salvaged log comes back by an unclean election.
+fn may_have_holes(image: &MetadataImage, topic: &Topic) -> bool {
+    let is_restored = !image.restored_epochs(topic).is_empty();
+    topic.partitions.iter().any(|partition| partition.unclean_epoch.is_some())
+        || (is_restored && !is_from_complete_restore(image, topic))
+}
+
+/// Whether the cluster's last restore has made this topic, and could leave nothing out. The image knows no earlier restore, and only a
+/// whole one keeps the ids of topics.
+fn is_from_complete_restore(image: &MetadataImage, topic: &Topic) -> bool {
+    let is_complete = |last: &Restore| last.state == RestoreState::Done && !last.skips_damaged && !last.is_inexact;
+    let has_made_it = |last: &Restore| last.is_whole && last.began_ms <= topic.created_ms;
+    // A mirror of a log that another cluster has restored has raised its own epochs further.
+    let mut logs = topic.numbered().map(|(at, _)| image.links.foreign_log(at));
+    logs.all(|log| log.own_from == log.restored_below)
+        && image.backup.restore.as_ref().is_some_and(|last| is_complete(last) && has_made_it(last))
 }
 
 /// Marks all topics of the link. The deleted ones are marked if they come back.

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use protocol::error::ErrorCode;
-use protocol::ids::{BatchNo, LinkId, TopicPartition};
+use protocol::ids::{BatchNo, LeaderEpoch, LinkId, TopicPartition};
 use protocol::metadata::backup::{Restore, Tenure};
 use protocol::metadata::links::LinkState::{Mirroring, Owning};
 use protocol::metadata::links::{Link, RewindTo, Terms};
 use protocol::metadata::record::{ConfigResource, Fact, PartitionChange, PartitionsChanged, TopicLinked};
+use protocol::metadata::record::{RestoreEnded, RestoredLog, TopicRestoring};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1::LinkRecord;
 use protocol::rpc::pb::cuts::v1::Cut;
@@ -20,7 +21,7 @@ use super::reports::overtake;
 use super::site::Entry;
 use super::switching::with_every_crash;
 use super::world::{World, orders, terms};
-use crate::catalog::testing::{id, patterns};
+use crate::catalog::testing::{Cluster, id, patterns};
 use crate::effects::Record;
 use crate::inspect;
 use crate::limits::{LOSS_SHOWN_MS, RECOPY_PAUSE_MS};
@@ -1003,6 +1004,11 @@ fn a_failover_says_from_where_schemas_are_lost() {
 
 /// The future mirror has a deleted copy in which the fetchers will find no difference.
 fn with_old_copy(policy: &str) -> World {
+    with_old_copy_after(policy, |_| {})
+}
+
+/// The same, with what has happened to the copy before its deletion.
+fn with_old_copy_after(policy: &str, history: impl FnOnce(&mut Cluster)) -> World {
     let mut world = World::new();
     world.sites[0].cluster.set(ConfigResource::Topic(id(1)), "cleanup.policy", policy);
     world.run(1_000);
@@ -1011,8 +1017,46 @@ fn with_old_copy(policy: &str) -> World {
     let cluster = &mut world.sites[1].cluster;
     cluster.create(id(1), "shop.orders");
     cluster.grow(id(1), 2);
+    history(cluster);
     cluster.delete(id(1));
     world
+}
+
+/// Links the clusters, and changes the mirror's coordinator as soon as the old copy is back.
+fn is_old_copy_replaced(mut world: World) -> bool {
+    world.create(&terms()).unwrap();
+    world.run_until(3_000, |world| world.sites[1].cluster.image.links.of_topic(id(1)).is_some());
+    world.restart(1);
+    world.run(10_000);
+    assert_eq!(world.sites[1].logs, world.sites[0].logs);
+    rewinds(&world) > u32::from(world.sites[1].cluster.image.backup.restore.is_some())
+}
+
+#[test]
+fn a_restored_copy_is_kept_only_if_its_restore_is_known_to_have_left_nothing_out() {
+    let clean = Restore { is_whole: true, topic_count: 1, ..Restore::default() };
+    for (last, expected) in [
+        (clean.clone(), false),
+        (Restore { skips_damaged: true, ..clean.clone() }, true),
+        (Restore { is_inexact: true, ..clean.clone() }, true),
+        // These two stand for later restores, which hide how the copy was made.
+        (Restore { began_ms: u64::MAX, ..clean.clone() }, true),
+        (Restore { is_whole: false, ..clean.clone() }, true),
+    ] {
+        let world = with_old_copy_after("delete", |cluster| {
+            let partitions = (0..2).map(|_| RestoredLog { start: 0, own_from: LeaderEpoch(1 << 20) }).collect();
+            let ended = RestoreEnded { id: last.id, is_cancelled: false, skipped_records: 0, at_ms: 0 };
+            cluster.apply(Fact::RestoreBegan(last.clone()));
+            cluster.apply(Fact::TopicRestoring(TopicRestoring { topic: id(1), source: id(1), partitions }));
+            cluster.apply(Fact::RestoreEnded(ended));
+        });
+        assert_eq!(is_old_copy_replaced(world), expected, "{last:?}");
+    }
+}
+
+#[test]
+fn an_old_copy_that_may_have_been_salvaged_is_replaced() {
+    assert!(is_old_copy_replaced(with_old_copy_after("delete", |cluster| cluster.elect_uncleanly(id(1)))));
 }
 
 #[test]
