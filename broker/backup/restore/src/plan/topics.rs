@@ -10,6 +10,8 @@ use protocol::ids::{RestoreId, TopicId};
 use protocol::metadata::backup::{Restore, RestoreState};
 use protocol::metadata::configs::deferred::{OF_TOPIC, REPLICAS};
 use protocol::metadata::configs::{CLEANUP_POLICY, copied};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::ConfigResource;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::change_backup_request::Change;
 use protocol::rpc::pb::admin::v1::{BeginRestore, ChangeBackupRequest, RestoredPartition, RestoredTopic};
@@ -20,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::choice::Found;
 use super::draft::{Draft, UNTIL_BROKERS_JOIN};
-use super::fitting::{Values, entries, in_force, refused_key, values};
+use super::fitting::{Values, entries, in_force, refused_key, set_on, values};
 use super::request::group_patterns;
 use super::room;
 use crate::cluster::about;
@@ -49,6 +51,9 @@ pub(super) async fn plan(
     if found.names.is_empty() {
         return Ok(None);
     }
+    if request.keep_records {
+        expect_records_kept(draft.image)?;
+    }
     let goal = source::goal(&found.archive, &found.chosen).await?;
     let restore = match running {
         Some(restore) => restore.clone(),
@@ -76,6 +81,18 @@ pub(super) async fn plan(
     }
     shown.sort_by(|a, b| a.new_name.cmp(&b.new_name));
     Ok(Some(Creation { restore, shown, commands }))
+}
+
+/// A restore that is continued leaves the configs of its topics as they are, so `--keep-records` cannot be added to it.
+fn expect_records_kept(image: &MetadataImage) -> Result<(), ApiError> {
+    let mut created = image.backup.restoring.keys().filter_map(|id| image.topics.get(*id));
+    let Some(topic) = created.find(|topic| image.topic_config(topic.id).retention_ms.is_some()) else { return Ok(()) };
+    let text = format!(
+        "the restore under way has created topic {} without --keep-records: continue it without that option, or end it with \
+         `seawall backup restore --cancel` and begin again",
+        topic.name
+    );
+    Err(ApiError::new(ErrorCode::WrongBackupState, text))
 }
 
 /// The prefixes of producer ids that this cluster has to pass, because the restored logs may have ids with them. The controller leaves
@@ -243,7 +260,11 @@ fn configs(draft: &mut Draft<'_>, topic: &CatalogTopic, name: &str) -> Values {
 }
 
 fn warn_of_retention(draft: &mut Draft<'_>, name: &str, configs: &Values, age_ms: u64) {
-    let layers = [configs, &draft.settings];
+    // A topic that the restore under way has created keeps the configs that it has.
+    let image = draft.image;
+    let created = image.topics.by_name(name).filter(|topic| image.backup.is_restoring(topic.id));
+    let present = created.map(|topic| set_on(image, ConfigResource::Topic(topic.id)));
+    let layers = [present.as_ref().unwrap_or(configs), &draft.settings];
     let deletes = in_force(CLEANUP_POLICY, &layers).split(',').any(|policy| policy == "delete");
     let Some(retention_ms) = in_force(RETENTION, &layers).parse::<u64>().ok().filter(|_| deletes) else { return };
     let what = if retention_ms <= age_ms {

@@ -114,6 +114,23 @@ fn records_that_retention_would_delete_are_announced_and_can_be_kept() {
 }
 
 #[test]
+fn a_continued_restore_shows_the_retention_that_its_topics_have_and_cannot_begin_to_keep_records() {
+    let keeping = RestoreBackupRequest { keep_records: true, ..whole() };
+    for keep_records in [false, true] {
+        let mut world = backed_up(3);
+        world.asker.wall_ms = 8 * 86_400_000;
+        world.restore(&RestoreBackupRequest { keep_records, ..whole() }).unwrap();
+        assert_eq!(warns(&world.plan(&whole()).unwrap().response(), "will delete all restored records"), !keep_records);
+        if keep_records {
+            assert!(world.restore(&keeping).unwrap().is_continued);
+        } else {
+            let error = world.refusal(&keeping);
+            assert!(error.code == ErrorCode::WrongBackupState && error.message.contains("--keep-records"), "{error}");
+        }
+    }
+}
+
+#[test]
 fn a_deleted_topic_comes_from_its_last_cut_with_its_groups() {
     let mut world = World::new(3);
     world.round();
