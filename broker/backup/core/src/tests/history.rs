@@ -148,6 +148,18 @@ fn a_clone_stops_and_says_why_and_a_take_over_uploads_its_own_records() {
 }
 
 #[test]
+fn a_clone_whose_controllers_were_recovered_goes_on_and_the_original_says_that_it_has_halted() {
+    let (mut original, _) = begun();
+    let mut clone = World { next_term_id: 200, ..original.clone() };
+    let mut running = original.appoint();
+    clone.image.cluster.incarnation += 1 << 40;
+    let recovered = clone.appoint();
+    assert_eq!(clone.problems(&recovered), NONE);
+    original.round(&mut running);
+    assert!(original.halted(&running).contains("was written by another cluster"));
+}
+
+#[test]
 fn a_log_that_has_gone_back_for_no_reason_halts_the_backup_before_it_writes() {
     let (mut world, _) = begun();
     world.log(0).epochs.truncate(30);
