@@ -6,6 +6,7 @@
 
 use archive::{begins_pack, records_from};
 use bytes::Bytes;
+use protocol::batch::{BatchError, Header};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicPartition;
 use protocol::rpc::pb::archive::v1 as pb;
@@ -13,9 +14,13 @@ use protocol::rpc::pb::archivist::v1::Sealed;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::mem;
+use std::ops::Range;
 
 use crate::leader::Leader;
 use crate::seal::{finish, stretch};
+
+/// The field of the error about a batch that keeps its deleted records. Its value is the log start, and its limit the end of the batch.
+const KEPT_BATCH_FIELD: &str = "prune_below";
 
 pub(crate) struct Pruning<'a> {
     pub(crate) leader: Leader<'a>,
@@ -61,11 +66,10 @@ impl Pruning<'_> {
 
     /// Whether the first of these batches has no deleted record.
     fn is_whole(&self, batches: &[u8]) -> Result<bool, ApiError> {
-        let start = self.start;
-        records_from(batches, start).map(|left| matches!(left, Cow::Borrowed(_))).map_err(|error| {
-            let text = format!("the deleted records below offset {start} cannot be removed from their batch: {error}");
-            ApiError::new(ErrorCode::CorruptMessage, text)
-        })
+        let header =
+            Header::parse(batches).map_err(|error| ApiError::new(ErrorCode::CorruptMessage, error.to_string()))?;
+        let left = records_from(batches, self.start).map_err(|error| kept_batch(&header, self.start, &error))?;
+        Ok(matches!(left, Cow::Borrowed(_)))
     }
 
     /// Without the earlier stretches that are wholly deleted.
@@ -117,6 +121,24 @@ impl Pruning<'_> {
     fn nothing_left(&self) -> ApiError {
         ApiError::new(ErrorCode::WrongBackupState, format!("the copy has nothing sealed from offset {} on", self.start))
     }
+}
+
+/// The error about a batch that cannot be rewritten, and within which the log starts.
+fn kept_batch(header: &Header, start: u64, cause: &BatchError) -> ApiError {
+    let (base, end) = (header.base_offset, header.next_offset());
+    let message = format!(
+        "the deleted offsets {base} to {} stay until a trim before offset {end}, which also deletes offsets {start} to {}, \
+         because their batch cannot be rewritten: {cause}",
+        start - 1,
+        end - 1
+    );
+    ApiError { message, ..ApiError::bad(ErrorCode::CorruptMessage, KEPT_BATCH_FIELD, start, end) }
+}
+
+/// The offsets of that batch that are not deleted. None for any other error.
+pub(crate) fn rest_of_kept_batch(error: &ApiError) -> Option<Range<u64>> {
+    let (start, end) = (error.value.parse::<u64>().ok()?, error.limit.parse::<u64>().ok()?);
+    (error.field == KEPT_BATCH_FIELD).then_some(start..end)
 }
 
 type PackId = Option<Vec<u8>>;

@@ -3,6 +3,9 @@
 //! A tail shares its packs until it is sealed, and only a leader can seal it. So the old tail of a deleted topic is repacked within the
 //! store. That would not help a live partition without a leader: no cut is complete meanwhile, and expiry keeps the last one that was.
 //!
+//! A batch that cannot be rewritten keeps its trimmed records. Only an operator may give up its others, so that is reported until
+//! a written cut is rid of them, whatever becomes of the partition's other seals.
+//!
 //! Invariants: one job runs at a time. Its places count only for the copy that they were made from. Nothing here gives a tail up: the
 //! backup may have the last copy of those records. So a damaged pack stays, but none of the others that the tail has shared.
 
@@ -12,9 +15,10 @@ use protocol::ids::{Millis, TopicPartition};
 use protocol::rpc::pb::admin::v1::BackupProblem;
 use protocol::rpc::pb::archive::v1 as pb;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::status::problem;
-use super::{Archivist, Asked};
+use super::{Archivist, Asked, named};
 use crate::entry::{Mark, RepackFailure};
 use crate::jobs::{Job, StoreJob};
 use crate::limits::{
@@ -26,6 +30,23 @@ use crate::repack::{Repack, Repacked, offsets_in};
 pub const ERASURE_LATE: &str = "backup-erasure-late";
 
 const HOUR_MS: Millis = 3_600_000;
+
+/// The first batch of a copy, from which a pruning could not remove the deleted records.
+#[derive(Debug)]
+pub(super) struct KeptBatch {
+    /// Its offsets that were not deleted then.
+    pub(super) rest: Range<u64>,
+    /// The `elapsed_ms` of that pruning.
+    pub(super) found_ms: u64,
+    pub(super) message: String,
+}
+
+impl KeptBatch {
+    /// After a further trim or a compaction, a pruning may succeed in rewriting it.
+    fn is_in(&self, copy: &pb::Copy) -> bool {
+        self.rest.contains(&copy.first) && copy.pruned_below < self.rest.start
+    }
+}
 
 /// How long the row has had a tail, if some of that is in packs that other partitions may share.
 fn shared_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
@@ -172,6 +193,30 @@ impl Archivist {
             &cause,
             "restore the topic until it is sealed, or let it be purged; a lower `delete.grace.ms` purges all deleted topics sooner",
         ))
+    }
+
+    /// After a cut was written. A deleted topic cannot be trimmed, and is pruned again if it is restored.
+    pub(super) fn forget_erased_batches(&mut self) {
+        let (image, state) = (&self.image, &self.work.state);
+        self.status.kept_batches.retain(|at, kept| {
+            let is_live = image.topics.get(at.topic).is_some_and(|topic| topic.is_live());
+            is_live && state.row(*at).and_then(|row| row.copy.as_ref()).is_some_and(|copy| kept.is_in(copy))
+        });
+    }
+
+    /// It does not wait for the deadline, since no further attempt can help.
+    pub(super) fn kept_batch_problem(&self) -> Option<BackupProblem> {
+        let (at, kept) = self.status.kept_batches.first_key_value()?;
+        let rest = match self.status.kept_batches.len() - 1 {
+            0 => String::new(),
+            others => format!("; {others} more partition(s) have such a batch"),
+        };
+        let cause = format!("in {}, {}{rest}", named(&self.image, *at), kept.message);
+        let cure = format!(
+            "once you can do without the rest of that batch, run `seawall topic trim` with `--partition {} --before {}`",
+            at.partition, kept.rest.end
+        );
+        Some(late(&cause, &cure))
     }
 }
 

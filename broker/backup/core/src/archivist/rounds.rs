@@ -360,6 +360,7 @@ impl Archivist {
             (work.full_at_ms, work.needs_full) = (cut.elapsed_ms, false);
         }
         self.ask_for_anchor(&cut);
+        self.forget_erased_batches();
         self.order_seals();
         self.order_repack();
         self.work.late_erasure = self.failing_repack();

@@ -10,7 +10,8 @@
 //! A compacted partition is *rewritten*, or sealed anew as a whole, when its copy has twice its size, and regularly to drop the values
 //! that compaction has removed. While rewrites fail, its tail is still sealed between the attempts.
 //!
-//! A copy whose sealed stretches keep deleted records for long is *pruned*. That takes the turn of a periodic rewrite.
+//! A copy whose sealed stretches keep deleted records for long is *pruned*. That takes the turn of a periodic rewrite. A batch that
+//! it cannot rewrite is no failure of sealing: `erasure` reports that, and a further trim has the copy pruned at once.
 //!
 //! A seal that meets damage has the partition checked out of turn. The checks decide on a repair, since only its leader may be at fault.
 
@@ -25,13 +26,16 @@ use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::archivist::v1::{Seal, Sealed};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
+use super::erasure::KeptBatch;
 use super::status::{self, Trouble};
 use super::{Archivist, Asked, Now};
 use crate::limits::{
     PLACES_MAX, PRUNE_SEAL_PERIODS, REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_PATIENCE_MS,
     SEAL_RETRY_ROUNDS, SEALS_RUNNING_MAX, SEALS_WAITING_MAX,
 };
+use crate::prune::rest_of_kept_batch;
 
 /// A seal that was ordered, and that no cut has adopted yet.
 #[derive(Debug)]
@@ -81,7 +85,7 @@ impl Archivist {
             let failed_ms = || work.entries.get(at).map_or(0, |entry| entry.seal_failed_ms);
             if self.is_rewrite_due(*at, row, &settings) {
                 rewrites.insert(*at, copy.rewritten.unwrap_or_default().elapsed_ms.max(failed_ms()));
-            } else if self.is_pruning_due(row, &settings) {
+            } else if self.is_pruning_due(*at, row, &settings) {
                 rewrites.insert(*at, copy.trimmed.unwrap_or_default().elapsed_ms.max(failed_ms()));
             }
             if has_live_tail(row) && is_due(*at, copy, work.head.elapsed_ms, &settings) {
@@ -149,9 +153,12 @@ impl Archivist {
     }
 
     /// Whether it is time to rid the sealed stretches of deleted records. Brokers of release 0.3 would take the order for another.
-    fn is_pruning_due(&self, row: &pb::Row, settings: &BackupSettings) -> bool {
+    fn is_pruning_due(&self, at: TopicPartition, row: &pb::Row, settings: &BackupSettings) -> bool {
         let Some((copy, since)) = row.copy.as_ref().and_then(|copy| Some((copy, copy.trimmed?))) else { return false };
-        self.work.head.elapsed_ms.saturating_sub(since.elapsed_ms) >= PRUNE_SEAL_PERIODS * settings.seal_ms
+        let kept = self.status.kept_batches.get(&at);
+        let since_ms = kept.map_or(0, |kept| kept.found_ms).max(since.elapsed_ms);
+        let has_waited = self.work.head.elapsed_ms.saturating_sub(since_ms) >= PRUNE_SEAL_PERIODS * settings.seal_ms;
+        (has_waited || kept.is_some_and(|kept| kept.rest.start < row.start))
             && (copy.first..tail_base(copy)).contains(&row.start)
             && self.image.cluster.allows(Feature::Pruning)
     }
@@ -235,31 +242,52 @@ impl Archivist {
                     sealing.answer = Some((sealed, self.rounds, now.mono));
                 }
             }
-            Err(error) => {
-                let timed_out = self.work.seals.remove(&at).filter(|_| error.code == ErrorCode::Timeout);
-                if let Some(entry) = self.work.entries.get_mut(&at) {
-                    entry.seal_from = self.work.head.number + SEAL_RETRY_ROUNDS;
-                    entry.seal_failed_ms = self.work.head.elapsed_ms;
-                    // What makes a seal run out of time, such as an open transaction, would stop that of the tail too.
-                    if is_rewrite && timed_out.is_none() {
-                        entry.failed_rewrites = (entry.failed_rewrites + 1).min(REWRITE_BACKOFF_STEPS);
-                        entry.rewrite_from = self.work.head.number + (SEAL_RETRY_ROUNDS << entry.failed_rewrites);
-                    }
-                    entry.unsealed = timed_out.and_then(|sealing| Some(Box::new((sealing.order.copy?, sealing.from))));
-                    // An upload finds out whether the copy has to begin again, even if the partition is idle.
-                    entry.is_checked &= error.code != ErrorCode::WrongBackupState;
-                }
-                let mut trouble = self.status.seal_troubles.remove(&at);
-                status::note(&mut trouble, error, now.mono);
-                if trouble.as_ref().is_some_and(Trouble::calls_for_check) {
-                    self.work.checks.check_stretches_next(&self.work.state, at);
-                }
-                self.status.seal_troubles.extend(trouble.map(|trouble| (at, trouble)));
-            }
+            Err(error) => match rest_of_kept_batch(&error) {
+                Some(rest) => self.batch_kept(at, rest, error.message),
+                None => self.seal_failed(at, error, now),
+            },
         }
         let running = &mut self.work.peers.entry(to).or_default().seals_running;
         *running = running.checked_sub(1).expect("only a running seal is answered");
         self.begin_seal(to);
+    }
+
+    fn seal_failed(&mut self, at: TopicPartition, error: ApiError, now: Now) {
+        let is_rewrite = self.work.seals.get(&at).is_some_and(Sealing::is_rewrite);
+        let timed_out = self.work.seals.remove(&at).filter(|_| error.code == ErrorCode::Timeout);
+        if let Some(entry) = self.work.entries.get_mut(&at) {
+            entry.seal_from = self.work.head.number + SEAL_RETRY_ROUNDS;
+            entry.seal_failed_ms = self.work.head.elapsed_ms;
+            // What makes a seal run out of time, such as an open transaction, would stop that of the tail too.
+            if is_rewrite && timed_out.is_none() {
+                entry.failed_rewrites = (entry.failed_rewrites + 1).min(REWRITE_BACKOFF_STEPS);
+                entry.rewrite_from = self.work.head.number + (SEAL_RETRY_ROUNDS << entry.failed_rewrites);
+            }
+            entry.unsealed = timed_out.and_then(|sealing| Some(Box::new((sealing.order.copy?, sealing.from))));
+            // An upload finds out whether the copy has to begin again, even if the partition is idle.
+            entry.is_checked &= error.code != ErrorCode::WrongBackupState;
+        }
+        let mut trouble = self.status.seal_troubles.remove(&at);
+        status::note(&mut trouble, error, now.mono);
+        if trouble.as_ref().is_some_and(Trouble::calls_for_check) {
+            self.work.checks.check_stretches_next(&self.work.state, at);
+        }
+        self.status.seal_troubles.extend(trouble.map(|trouble| (at, trouble)));
+    }
+
+    /// A pruning has done all that it can, and has left a batch of which these offsets are not deleted.
+    fn batch_kept(&mut self, at: TopicPartition, rest: Range<u64>, message: String) {
+        self.work.seals.remove(&at);
+        if let Some(entry) = self.work.entries.get_mut(&at) {
+            entry.failed_rewrites = 0;
+        }
+        let (settings, found_ms) = (self.image.backup_settings(), self.work.head.elapsed_ms);
+        let tail = self.work.state.row(at).filter(|row| has_live_tail(row)).and_then(|row| row.copy.as_ref());
+        // The trouble may be that of a tail which is due, and then ends with its seal.
+        if tail.is_none_or(|copy| !is_due(at, copy, found_ms, &settings)) {
+            self.status.seal_troubles.remove(&at);
+        }
+        self.status.kept_batches.insert(at, KeptBatch { rest, found_ms, message });
     }
 
     /// Whether a partition's trouble stays on record although its tail could be sealed.
@@ -269,7 +297,7 @@ impl Archivist {
         // An oversized copy is only tried again with its next tail, so a single failure says too little.
         (entry.failed_rewrites > 1 && self.is_oversized(at, &entry.copy))
             || (entry.failed_rewrites > 0
-                && (self.is_rewrite_due(at, row, &settings) || self.is_pruning_due(row, &settings)))
+                && (self.is_rewrite_due(at, row, &settings) || self.is_pruning_due(at, row, &settings)))
     }
 
     /// While a cut is drafted.

@@ -11,6 +11,7 @@ use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::backup::v1::{CutLabel, DescribeBackupResponse, PartialCut, TopicBackup};
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::erasure::KeptBatch;
 use super::partial::Partial;
 use super::{Archivist, Now, Step, named};
 use crate::limits::{
@@ -123,6 +124,8 @@ pub(super) struct Status {
     /// Of the archivist's own calls.
     pub(super) store_trouble: Option<Trouble>,
     pub(super) seal_troubles: BTreeMap<TopicPartition, Trouble>,
+    /// They are no troubles of seals, so that neither kind hides or ends the other.
+    pub(super) kept_batches: BTreeMap<TopicPartition, KeptBatch>,
 }
 
 impl Status {
@@ -337,6 +340,7 @@ impl Archivist {
             .flatten()
             .chain(self.review_problems())
             .chain(self.stalled_expiry(now).or_else(|| self.work.late_erasure.clone()))
+            .chain(self.kept_batch_problem())
             .collect()
     }
 

@@ -15,7 +15,7 @@ use crate::limits::{
     SEAL_TROUBLE_MS,
 };
 use crate::proven::earlier_seal;
-use crate::{Job, Throttle, seal};
+use crate::{ERASURE_LATE, Job, Throttle, seal};
 
 const SEAL_MS: u64 = 4 * INTERVAL_MS;
 const PERIOD_MS: u64 = REWRITE_SEAL_PERIODS * SEAL_MS;
@@ -471,16 +471,118 @@ fn what_release_0_3_has_sealed_after_a_trim_is_pruned_without_a_further_trim() {
     assert_eq!(offsets_in(&world, &places), Vec::from_iter(4..20));
 }
 
+/// A batch of ten records that has the right checksum, and cannot be decoded.
+fn garbled(base: u64) -> Vec<u8> {
+    let mut bytes = batch(base, 10, 0);
+    bytes[protocol::batch::Header::LEN..].fill(0xff);
+    let crc = crc32c::crc32c(&bytes[protocol::batch::Header::CRC_FROM..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    bytes
+}
+
 #[test]
 fn a_batch_that_cannot_be_decoded_is_reported_once_all_before_it_is_pruned() {
-    let (world, mut garbled) = (World::new(1, SMALL), batch(10, 10, 0));
-    garbled[protocol::batch::Header::LEN..].fill(0xff);
-    let crc = crc32c::crc32c(&garbled[protocol::batch::Header::CRC_FROM..]);
-    garbled[17..21].copy_from_slice(&crc.to_be_bytes());
-    let before = write_pack(&world, &[(0, batch(0, 10, 0)), (10, garbled)]);
+    let world = World::new(1, SMALL);
+    let before = write_pack(&world, &[(0, batch(0, 10, 0)), (10, garbled(10))]);
     let (places, is_pruned) = prune(&world, before, 14).unwrap();
     assert_eq!((places.len(), places[0].base, is_pruned), (1, 14, false));
-    assert!(prune(&world, places, 14).unwrap_err().contains("below offset 14"));
+    let text = prune(&world, places, 14).unwrap_err();
+    assert!(
+        text.contains("10 to 13 stay until a trim before offset 20, which also deletes offsets 14 to 19"),
+        "{text}"
+    );
+}
+
+/// Partitions of 100 sealed records, whose prunings have just met a garbled first batch that is trimmed to offset 4.
+fn kept_batches(partitions: u32) -> (World, Running) {
+    let mut world = World::new(partitions, SMALL);
+    world.configure(ConfigResource::Cluster, "backup.seal.ms", &SEAL_MS.to_string());
+    let mut running = world.appoint();
+    for number in 0..partitions {
+        world.produce(number, 100);
+        world.log(number).head = garbled(0);
+    }
+    world.run(&mut running, 2 * SEAL_MS);
+    world.anchor_all(&mut running);
+    world.logs.0.values_mut().for_each(|log| log.start = 4);
+    world.run(&mut running, (crate::limits::PRUNE_SEAL_PERIODS + 1) * SEAL_MS);
+    (world, running)
+}
+
+/// The message and the cure of the finding that erasure is late. Empty if there is none.
+fn late_erasure(world: &World, running: &Running) -> String {
+    let problems = running.archivist.report(world.now).problems;
+    let late = problems.iter().find(|problem| problem.kind == ERASURE_LATE);
+    late.map_or_else(String::new, |problem| format!("{}; {}", problem.message, problem.cure))
+}
+
+/// The finding is about that batch, trimmed to this offset, both now and after each round of this time.
+#[track_caller]
+fn assert_kept(world: &mut World, running: &mut Running, start: u64, ms: u64) {
+    let cost =
+        format!("0 to {} stay until a trim before offset 10, which also deletes offsets {start} to 9", start - 1);
+    for round in 0..=ms / INTERVAL_MS {
+        if round > 0 {
+            world.round(running);
+        }
+        let text = late_erasure(world, running);
+        assert!(text.contains(&cost) && text.contains("--partition 0 --before 10"), "round {round}: {text}");
+    }
+}
+
+#[test]
+fn a_batch_that_keeps_trimmed_records_is_reported_by_every_archivist_until_it_is_trimmed_as_a_whole() {
+    let (mut world, mut running) = kept_batches(1);
+    world.produce(0, 5);
+    assert_kept(&mut world, &mut running, 4, 4 * SEAL_MS);
+    assert_eq!(world.copy(0).sealed.unwrap().offset, 105);
+
+    world.anchor_all(&mut running);
+    running = world.appoint();
+    world.round(&mut running);
+    assert_kept(&mut world, &mut running, 4, SEAL_MS);
+
+    world.log(0).start = 7;
+    for _ in 0..3 {
+        world.round(&mut running);
+        assert_eq!(world.problems(&running), [ERASURE_LATE]);
+    }
+    assert_kept(&mut world, &mut running, 7, SEAL_MS);
+
+    let before = sealed_places(&world);
+    world.log(0).start = 10;
+    for _ in 0..3 {
+        world.round(&mut running);
+        assert_eq!(late_erasure(&world, &running).is_empty(), world.copy(0).first == 10);
+    }
+    assert_eq!(world.problems(&running), [""; 0]);
+    assert_erased(&mut world, &mut running, &before);
+}
+
+#[test]
+fn a_batch_that_keeps_trimmed_records_and_a_failing_seal_of_the_tail_do_not_hide_each_other() {
+    let (mut world, mut running) = kept_batches(1);
+    world.produce(0, 5);
+    world.round(&mut running);
+    world.log(0).damaged_below = 105;
+    assert_kept(&mut world, &mut running, 4, SEAL_TROUBLE_MS + 3 * SEAL_MS);
+    assert_eq!(world.problems(&running), ["backup-sealing", ERASURE_LATE]);
+
+    world.log(0).damaged_below = 0;
+    assert_kept(&mut world, &mut running, 4, 3 * SEAL_MS);
+    assert_eq!(world.problems(&running), [ERASURE_LATE]);
+}
+
+#[test]
+fn further_batches_that_keep_trimmed_records_are_counted_and_then_named() {
+    let (mut world, mut running) = kept_batches(2);
+    let text = late_erasure(&world, &running);
+    assert!(text.contains("partition 0 of orders") && text.contains("1 more partition(s)"), "{text}");
+
+    world.log(0).start = 10;
+    world.run(&mut running, SEAL_MS);
+    let text = late_erasure(&world, &running);
+    assert!(text.contains("partition 1 of orders") && !text.contains("more partition(s)"), "{text}");
 }
 
 #[test]
