@@ -2,6 +2,7 @@
 //!
 //! The places of a damaged cut are looked for in the tables of contents of the packs of that time. Those also have uploads that no cut has
 //! named, such as a former leader's. So a bridge is taken only if it leads exactly to where the next row continues, and all ways there agree.
+//! Without one, the next row still tells where the offsets in the partition's own packs are, if it lists those again as a full cut does.
 
 use crate::calls::concurrently;
 use crate::envelope::plain_len;
@@ -132,6 +133,7 @@ impl Tails {
                 tail.cursor.pass(&bridge(spare, tail.cursor.rest.start, row), 0, &self.cause, &mut needs);
                 spare.retain(|place| place.end > stored_offset(copy));
             }
+            tail.cursor.pass(earlier_own_places(row), 0, &self.cause, &mut needs);
             tail.cursor.pass(&row.places, stored_offset(copy), &self.cause, &mut needs);
             if tail.cursor.rest.is_empty() {
                 self.tails.remove(&at);
@@ -218,6 +220,19 @@ fn read_tables<'a>(archive: &'a Archive, packs: &'a [Listed]) -> BoxStream<'a, R
     concurrently(reads, CALLS_IN_FLIGHT)
 }
 
+/// Where the places of the cuts before this row end.
+fn continues_at(row: &pb::Row) -> u64 {
+    row.places.first().map_or(stored_offset(copy_of(row)), |next| next.base)
+}
+
+/// The reusable places that earlier cuts have added. A cursor has passed them, unless such a cut is lost. Those of the row itself are
+/// left out, or a shared place before one of them would count as lost.
+fn earlier_own_places(row: &pb::Row) -> &[pb::Place] {
+    let end = continues_at(row);
+    let count = row.reusable.iter().take_while(|place| place.end <= end).count();
+    &row.reusable[..count]
+}
+
 /// How some offset can be reached.
 struct Way<'a> {
     last: &'a pb::Place,
@@ -227,8 +242,7 @@ struct Way<'a> {
 
 /// The places that lead from an offset to where the row continues. None if that is not certain.
 fn bridge(spare: &mut [pb::Place], from: u64, row: &pb::Row) -> Vec<pb::Place> {
-    let copy = copy_of(row);
-    let to = row.places.first().map_or(stored_offset(copy), |next| next.base);
+    let (copy, to) = (copy_of(row), continues_at(row));
     let fits = |last: &pb::Place| match row.places.first() {
         Some(next) => last.epoch <= next.epoch,
         None => copy.stored.is_some_and(|stored| stored.epoch == Some(last.epoch)),

@@ -129,6 +129,29 @@ fn tables_of_contents_bridge_damaged_cuts_for_the_cuts_from_the_next_full_one_on
 }
 
 #[test]
+fn a_full_cut_names_the_own_packs_of_a_lost_cut_that_are_too_old_to_be_searched() {
+    let (mut story, at) = (Story::new(true), partition(1, 0));
+    let empty = story.scribe.row(at).clone();
+    story.scribe.produce(at, 3);
+    story.scribe.upload();
+    let mut late = std::mem::replace(story.scribe.row(at), empty);
+    for _ in 0..=crate::limits::BRIDGE_ROUNDS_MAX {
+        story.scribe.cut(false);
+    }
+    let lost = story.scribe.state.head().number + 1;
+    late.copy.as_mut().unwrap().tail_since = lost;
+    late.reusable.clone_from(&late.places);
+    *story.scribe.row(at) = late;
+    story.scribe.cut(false);
+    story.cut(true);
+    let (store, archive) = story.fork();
+    store.remove(&archive.names().cut(lost));
+    story.assert_restores(&archive, [lost + 1]);
+    let findings = verify(&archive, true);
+    assert!(matches!(&findings[..], [only] if only.records.is_none()), "{findings:#?}");
+}
+
+#[test]
 fn an_upload_that_no_cut_has_named_is_never_taken_for_the_one_in_a_damaged_cut() {
     let (story, at) = (story(), partition(1, 1));
     let compacted = [batch(3, 1, 0), protocol::batch::gap(4, 5, 0)].concat();

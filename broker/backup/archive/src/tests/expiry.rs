@@ -537,3 +537,24 @@ fn a_pin_without_a_hash_is_refused_if_its_cut_is_younger_by_both_clocks_and_warn
     replace_cut(&story, 5, 9_000, 9_000);
     assert!(choose(archive, &pinned).unwrap_err().is_damage());
 }
+
+#[test]
+fn a_shared_place_before_an_own_one_of_the_same_row_outlasts_an_expiry() {
+    let (mut story, at) = (Story::new(true), partition(1, 0));
+    story.round(&[at], true);
+    for _ in 0..2 {
+        story.scribe.produce(at, 3);
+        story.scribe.upload();
+    }
+    let row = story.scribe.row(at);
+    row.reusable = row.places[1..].to_vec();
+    story.cut(false);
+    for _ in 0..4 {
+        story.cut(true);
+    }
+    let (store, archive) = story.fork();
+    let expired = expire(&archive, 1).unwrap();
+    assert!(expired.floor > 2 && expired.warnings.is_empty(), "{expired:?}");
+    assert_eq!(store.names().iter().filter(|name| name.contains("/packs/")).count(), 3);
+    story.assert_restores(&archive, [6]);
+}

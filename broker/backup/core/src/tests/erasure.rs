@@ -1,10 +1,12 @@
 //! How the tails of deleted topics leave the shared packs, and what the archivist says if erasure is late.
 
-use archive::Expiry;
 use archive::store::StoreError;
 use archive::testing::{Fault, Op, block_on};
+use archive::{Expiry, Part};
+use futures_util::StreamExt;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::record::*;
+use std::collections::BTreeMap;
 
 use super::world::{Running, SMALL, World, at};
 use crate::limits::{ERASURE_SEAL_PERIODS, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS};
@@ -108,6 +110,34 @@ fn a_damaged_pack_keeps_no_other_that_a_deleted_topic_shared_and_can_still_be_pu
     world.produce(0, 1);
     world.run(&mut running, 2 * ROUND_MS);
     world.assert_backed_up();
+}
+
+#[test]
+fn a_repack_around_a_damaged_pack_lacks_only_that_pack_if_its_cut_and_the_spare_are_lost() {
+    let (mut world, mut running, shared) = unsealed();
+    delete(&mut world);
+    world.run(&mut running, ROUND_MS);
+    world.store.put(&shared[1], vec![0; world.store.get(&shared[1]).unwrap().len()].into());
+    world.run(&mut running, REPACK_MS + 3 * ROUND_MS);
+    let repacked = world.copy(0).generation;
+    assert!(repacked > 1 && repacked + 2 < world.newest_cut());
+    for number in [repacked, repacked + 1] {
+        let ending = format!("/cuts/000000/000/{number:012}");
+        world.store.remove(&world.store.names().into_iter().find(|name| name.ends_with(&ending)).unwrap());
+    }
+
+    let state = block_on(world.archive.load(world.newest_cut())).unwrap();
+    let rows = BTreeMap::from([(at(0), state.row(at(0)).unwrap().clone())]);
+    let (mut read, mut skipped) = (Vec::<u8>::new(), Vec::new());
+    for part in block_on(world.archive.tail_records(state.head(), state.hash(), &rows).collect::<Vec<_>>()) {
+        match part.unwrap() {
+            Part::Piece(piece) => read.extend_from_slice(&piece.batches),
+            Part::Skipped { base, end, .. } => skipped.push((base, end)),
+        }
+    }
+    assert_eq!(skipped, [(10, 20)]);
+    let others: Vec<u8> = (0..10).chain(20..40).flat_map(|offset| archive::testing::batch(offset, 1, 0)).collect();
+    assert_eq!(read, others);
 }
 
 #[test]
