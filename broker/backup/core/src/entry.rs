@@ -399,7 +399,9 @@ impl Entry {
         if !is_full && before.is_some_and(is_same) {
             return None;
         }
-        let earlier = before.filter(|_| is_full && !is_new).into_iter().flat_map(|row| &row.reusable);
+        // If a cut is lost, readers look for its places in the next row, and no bridge leads over a damaged pack.
+        let lists_all = is_full || self.copy.damaged_from.is_some();
+        let earlier = before.filter(|_| lists_all && !is_new).into_iter().flat_map(|row| &row.reusable);
         let reusable =
             earlier.filter(|place| place.base >= base).cloned().chain(mem::take(&mut self.reusable)).collect();
         let (copy, places) = (Some(self.copy.clone()), mem::take(&mut self.places));

@@ -6,9 +6,11 @@ use archive::{Expiry, Part};
 use futures_util::StreamExt;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::record::*;
+use protocol::rpc::pb::archive::v1 as pb;
 use std::collections::BTreeMap;
 
 use super::world::{Running, SMALL, World, at};
+use crate::entry::Entry;
 use crate::limits::{ERASURE_SEAL_PERIODS, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS};
 use crate::{ERASURE_LATE, Job, StoreJob, Tuning};
 
@@ -138,6 +140,17 @@ fn a_repack_around_a_damaged_pack_lacks_only_that_pack_if_its_cut_and_the_spare_
     assert_eq!(skipped, [(10, 20)]);
     let others: Vec<u8> = (0..10).chain(20..40).flat_map(|offset| archive::testing::batch(offset, 1, 0)).collect();
     assert_eq!(read, others);
+}
+
+#[test]
+fn every_row_of_a_damaged_copy_lists_all_places_in_its_own_packs() {
+    let reusable = vec![pb::Place { base: 0, end: 10, ..pb::Place::default() }];
+    let before = pb::Row { reusable, ..pb::Row::default() };
+    for (damaged_from, count) in [(None, 0), (Some(0), 1)] {
+        let mut entry = Entry::loaded(&before, 0, false);
+        (entry.leader_epoch, entry.copy.damaged_from) = (1, damaged_from);
+        assert_eq!(entry.row(0, Some(&before), (2, 0), false).unwrap().reusable.len(), count);
+    }
 }
 
 #[test]
