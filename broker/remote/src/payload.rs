@@ -72,6 +72,7 @@ mod tests {
             own_configs: Vec::new(),
             created_ms: 0,
             restored_below: Vec::new(),
+            renamed_below: Vec::new(),
         };
         let catalog = Catalog { hash: 9, topics: vec![topic; 10], ..Catalog::default() };
         let decoded = |steps| decode_within::<Catalog>(catalog.encode_to_vec().into(), steps);

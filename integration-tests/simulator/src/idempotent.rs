@@ -59,6 +59,9 @@ impl World {
         self.after(pause, Event::Idempotent);
         let is_offered = self.quorum.image.cluster.allows(Feature::IdempotentProducers);
         let Some((at, to)) = self.any_leader().filter(|_| is_offered) else { return Ok(()) };
+        if self.has_left(at) {
+            return Ok(());
+        }
         let mut delay = 1;
         for (place, batch) in self.fill_window(at).into_iter().enumerate() {
             // The connection breaks.
@@ -89,7 +92,12 @@ impl World {
     /// A partition that has to take a batch yet, and the sequence number of that.
     pub(super) fn unanswered_batch(&self) -> Option<(TopicPartition, i32)> {
         let oldest = |at| Some((at, self.idempotent.windows.get(&at)?.batches.front()?.sequence));
-        self.partitions().into_iter().find_map(|(at, _)| oldest(at))
+        self.partitions().into_iter().filter(|(at, _)| !self.has_left(*at)).find_map(|(at, _)| oldest(at))
+    }
+
+    /// A client never retries a batch under another name of its topic, and the partition would not recognise it there.
+    fn has_left(&self, at: TopicPartition) -> bool {
+        self.idempotent.windows.contains_key(&at) && self.quorum.image.links.foreign_log(at).renamed_below.0 > 0
     }
 
     /// The first partition of some topic with its leader, by the image of some broker.

@@ -82,7 +82,7 @@ features! {
     9 Pruning "Removing trimmed records from the backup";
     9 FormerReaders "Keeping the readers of deleted topics";
     9 KafkaDeletions "Following the deletion of topics in Apache Kafka";
-    9 MirroredRestores "A mirror knows which of its records came from a backup";
+    9 MirroredRestores "Knowing which records were written under an earlier name of their topic, and in a mirror, which came from a backup";
     9 JournalFileList "Noticing that a file of the flush journal was removed";
     9 TaggedExpiry "Topic ids for offsets with a client's own retention time";
     9 PurgedTopics "Remembering purged topics, so that a broker that was away deletes their logs";

@@ -105,7 +105,11 @@ impl MetadataImage {
 
     fn fold_undeletion(&mut self, topic: TopicId, name: &str, delta: &mut Delta) {
         self.touch_topic(topic, delta);
+        let is_renamed = self.topics.get(topic).is_some_and(|deleted| deleted.name != name);
         self.topics.undelete(topic, name, |broker| self.brokers.get(broker).is_some());
+        if is_renamed {
+            self.mark_renamed(topic, delta);
+        }
     }
 
     fn fold_purge(&mut self, topic: TopicId, delta: &mut Delta) {

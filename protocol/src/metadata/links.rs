@@ -308,6 +308,8 @@ pub struct ForeignLog {
     pub own_from: LeaderEpoch,
     /// Batches of lower leader epochs came from a backup. At most `own_from`.
     pub restored_below: LeaderEpoch,
+    /// Batches of lower leader epochs were written under an earlier name of the topic. That does not make them foreign.
+    pub renamed_below: LeaderEpoch,
     /// The highest epoch of a source that a mirror was told to show. It leaves this cluster's own epochs alone, in which a jump means a
     /// recovery.
     pub shown: LeaderEpoch,
@@ -321,6 +323,11 @@ pub struct ForeignLog {
 }
 
 impl ForeignLog {
+    /// Whether no link and no restore from a backup has done anything to the partition.
+    pub fn is_untouched(&self) -> bool {
+        Self { renamed_below: LeaderEpoch(0), ..*self } == Self::default()
+    }
+
     /// What a mirror shows: at least the source's epoch for which `own_from` was raised.
     fn shown_epoch(&self) -> LeaderEpoch {
         self.shown.max(LeaderEpoch(self.own_from.0.saturating_sub(LINK_EPOCH_GAP)))

@@ -461,6 +461,8 @@ pub struct RestoreMirrored {
     pub topic: TopicId,
     /// The new [`ForeignLog::restored_below`](super::links::ForeignLog::restored_below) of each partition.
     pub restored_below: Vec<LeaderEpoch>,
+    /// The same for [`ForeignLog::renamed_below`](super::links::ForeignLog::renamed_below). An empty list changes nothing.
+    pub renamed_below: Vec<LeaderEpoch>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

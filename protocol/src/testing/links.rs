@@ -65,7 +65,7 @@ impl FactGen {
             }
             9 => {
                 let restored_below = vec![image.links.foreign_log(TopicPartition { topic, partition: 0 }).own_from];
-                Fact::RestoreMirrored(RestoreMirrored { topic, restored_below })
+                Fact::RestoreMirrored(RestoreMirrored { topic, renamed_below: restored_below.clone(), restored_below })
             }
             _ => Fact::PartitionsWaiting(PartitionsWaiting {
                 topic,

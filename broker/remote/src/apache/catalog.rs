@@ -229,6 +229,7 @@ impl Parts<'_> {
                 own_configs: Vec::new(),
                 created_ms: 0,
                 restored_below: Vec::new(),
+                renamed_below: Vec::new(),
             }
         });
         let groups = self.group_configs.iter().filter(|(_, configs)| !configs.is_empty());

@@ -54,6 +54,9 @@ pub(super) fn mirror(on: &mut Deciding<'_>, link: &Link, request: &wire::MirrorT
     configs::push(on.draft, resource, changes);
     raise_epochs(on.draft, id, &request.source_epochs)?;
     mirror_restore(on.draft, id, &request.restored_below, &request.source_epochs);
+    if let Some(fact) = on.draft.state().rename_to_mirror(id, &request.renamed_below) {
+        on.draft.push(Fact::RestoreMirrored(fact));
+    }
     Ok(())
 }
 

@@ -63,6 +63,7 @@ fn source(name: &str, epochs: &[u32]) -> Change {
         name: name.to_owned(),
         source_epochs: epochs.to_vec(),
         restored_below: Vec::new(),
+        renamed_below: Vec::new(),
         configs: vec![wire::ConfigEntry { key: "retention.ms".to_owned(), value: "-1".to_owned() }],
     })
 }
@@ -171,6 +172,16 @@ fn a_mirror_keeps_the_restored_epochs_of_its_source_unless_that_has_another_log(
         change(&mut world, Change::MirrorTopic(wire::MirrorTopic { restored_below, ..topic }));
         let found = |partition| world.image.links.foreign_log(TopicPartition { partition, ..AT }).restored_below.0;
         assert_eq!([0, 1].map(found), expected);
+    }
+}
+
+#[test]
+fn a_mirror_that_follows_a_rename_keeps_the_sources_epoch_of_it() {
+    let mut world = mirror();
+    for (name, epoch) in [("shop.old", 6), ("shop.old", 8), ("shop.orders", 0)] {
+        let Change::MirrorTopic(topic) = source(name, &[9]) else { unreachable!() };
+        change(&mut world, Change::MirrorTopic(wire::MirrorTopic { renamed_below: vec![epoch], ..topic }));
+        assert_eq!(world.image.links.foreign_log(AT).renamed_below.0, epoch);
     }
 }
 

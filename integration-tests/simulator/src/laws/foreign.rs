@@ -22,7 +22,7 @@ use protocol::batch::{Limits, records};
 use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{ForeignLog, RewindTo};
+use protocol::metadata::links::RewindTo;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A power failure is tried when a log's durable end reaches a multiple of this. Each try copies the whole disk.
@@ -115,10 +115,7 @@ impl Foreign {
             let is_copy = after.links.selecting(&topic.name).is_some_and(|link| !link.state.owns());
             for at in (0..).take(topic.partitions.len()).map(|partition| TopicPartition { topic: topic.id, partition })
             {
-                if is_copy
-                    || after.backup.is_restoring(topic.id)
-                    || after.links.foreign_log(at) != ForeignLog::default()
-                {
+                if is_copy || after.backup.is_restoring(topic.id) || !after.links.foreign_log(at).is_untouched() {
                     self.partitions.entry(at).or_default();
                 }
             }

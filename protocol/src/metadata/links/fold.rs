@@ -110,7 +110,7 @@ impl MetadataImage {
     /// For a topic that is about to be purged.
     pub(in crate::metadata) fn forget_foreign_logs(&mut self, topic: TopicId, delta: &mut Delta) {
         let spent_by = |at: TopicPartition| {
-            let own_from = self.links.foreign.get(&at)?.own_from;
+            let own_from = self.links.foreign.get(&at).filter(|log| !log.is_untouched())?.own_from;
             Some(self.topics.partition(at)?.leader_epoch.next().0.saturating_sub(own_from.0))
         };
         let most = self.partitions_of(topic).into_iter().filter_map(spent_by).max();
@@ -131,7 +131,11 @@ impl MetadataImage {
         let is_distinct = self.cluster.allows(Feature::DistinctEpochs);
         let inherits = self.links.of_topic(topic).map_or(is_distinct, |link| link.state.owns());
         let first = TopicPartition { topic, partition: 0 };
-        let existing = self.links.foreign.range(first..TopicPartition { topic, partition: count }).filter(|_| inherits);
+        let existing = self
+            .links
+            .foreign
+            .range(first..TopicPartition { topic, partition: count })
+            .filter(|(_, log)| inherits && !log.is_untouched());
         let epochs = existing.map(|(at, log)| match self.topics.partition(*at) {
             Some(partition) if is_distinct => partition.leader_epoch,
             _ => log.own_from,
@@ -174,10 +178,29 @@ impl MetadataImage {
     }
 
     pub(in crate::metadata) fn fold_mirrored_restore(&mut self, fact: &RestoreMirrored, delta: &mut Delta) {
-        for (partition, epoch) in (0..).zip(&fact.restored_below) {
-            let at = TopicPartition { topic: fact.topic, partition };
-            self.change_foreign(at, delta, |_, log| log.restored_below = *epoch);
+        let count = fact.restored_below.len().max(fact.renamed_below.len());
+        for (index, at) in self.partitions_of(fact.topic).into_iter().enumerate().take(count) {
+            self.change_foreign(at, delta, |_, log| {
+                log.restored_below = fact.restored_below.get(index).copied().unwrap_or(log.restored_below);
+                log.renamed_below = fact.renamed_below.get(index).copied().unwrap_or(log.renamed_below);
+            });
         }
+    }
+
+    /// For a topic that was just undeleted under another name, which has raised its leader epochs and partition epochs.
+    pub(in crate::metadata) fn mark_renamed(&mut self, topic: TopicId, delta: &mut Delta) {
+        if !self.cluster.allows(Feature::MirroredRestores) {
+            return;
+        }
+        for at in self.partitions_of(topic) {
+            let Some(renamed_below) = self.topics.partition(at).map(|partition| partition.leader_epoch) else {
+                continue;
+            };
+            let log = ForeignLog { renamed_below, ..self.links.foreign_log(at) };
+            self.links.foreign.insert_mut(at, log);
+            delta.partitions.insert(at);
+        }
+        delta.links = true;
     }
 
     /// A member of the ELR may have missed the rewind before this one. It would then begin with an empty log, and must not be elected.

@@ -98,11 +98,13 @@ impl MetadataImage {
 
     pub(in crate::metadata) fn check_mirrored_restore(&self, fact: &RestoreMirrored) -> Verdict {
         self.link_of(fact.topic)?;
-        (0..).zip(&fact.restored_below).try_for_each(|(partition, epoch)| {
+        (0..).zip(&fact.restored_below).chain((0..).zip(&fact.renamed_below)).try_for_each(|(partition, epoch)| {
             let at = TopicPartition { topic: fact.topic, partition };
             ensure(self.topics.partition(at).is_some(), || format!("{at} does not exist"))?;
             let own_from = self.links.foreign_log(at).own_from;
-            ensure(*epoch <= own_from, || format!("{at}: restored below {epoch}, but own epochs from {own_from}"))
+            ensure(*epoch <= own_from, || {
+                format!("{at}: restored or renamed below {epoch}, but own epochs from {own_from}")
+            })
         })
     }
 

@@ -78,7 +78,10 @@ impl MetadataImage {
     pub(in crate::metadata) fn restore_foreign_log(&mut self, fact: ForeignLogRestored) -> Verdict {
         let ForeignLogRestored { at, log } = fact;
         let is_first = log != ForeignLog::default() && !self.links.foreign.contains_key(&at);
-        let fits = self.topics.partition(at).is_some_and(|partition| log.own_from <= partition.leader_epoch);
+        let fits = self
+            .topics
+            .partition(at)
+            .is_some_and(|partition| log.own_from.max(log.renamed_below) <= partition.leader_epoch);
         let fits = fits && log.restored_below <= log.own_from;
         let may_wait = !log.is_waiting || self.links.of_topic(at.topic).is_some();
         ensure(is_first && fits && may_wait, || format!("{log:?} of {at}"))?;

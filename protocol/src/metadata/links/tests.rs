@@ -187,6 +187,21 @@ fn a_deleted_topic_leaves_its_link_and_keeps_its_foreign_log_until_it_is_purged(
 }
 
 #[test]
+fn only_a_restore_under_another_name_marks_the_earlier_epochs() {
+    for (version, expected) in [(8, [0, 0, 0, 0]), (9, [0, 2, 2, 4])] {
+        let mut image = cluster(version);
+        for (name, renamed_below) in ["t", "u", "u", "t"].into_iter().zip(expected) {
+            let deleted = applied(&image, &[Fact::TopicDeleted(TopicDeleted { topic: AT.topic, at_ms: 1 })]).0;
+            let undeleted = Fact::TopicUndeleted(TopicUndeleted { topic: AT.topic, name: name.to_owned() });
+            image = applied(&deleted, &[undeleted]).0;
+            let log = image.links.foreign_log(AT);
+            assert_eq!((log.renamed_below.0, log.is_untouched()), (renamed_below, true));
+            assert_eq!(decode(encode(&image)).as_ref(), Ok(&image));
+        }
+    }
+}
+
+#[test]
 fn the_rewind_of_a_resync_stays_known_as_such_over_a_deletion_and_later_rewinds() {
     for (version, expected) in [(8, 0), (9, 1)] {
         let resyncing = in_state(&in_state(&cluster(version), LinkState::Owning), LinkState::Resyncing);

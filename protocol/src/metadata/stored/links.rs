@@ -92,7 +92,7 @@ stored_structs! {
 
     struct ShownPartitionV1 for ShownPartition { partition: u32, epoch: u32 }
 
-    struct RestoreMirroredV1 for RestoreMirrored { topic: Uuid, restored_below: Vec<u32> }
+    struct RestoreMirroredV1 for RestoreMirrored { topic: Uuid, restored_below: Vec<u32>, renamed_below: Vec<u32> }
 
     struct PartitionsRewoundV1 for PartitionsRewound { topic: Uuid, partitions: Vec<RewoundPartitionV1> }
 
@@ -109,12 +109,12 @@ stored_structs! {
     struct ForeignLogRestoredV1 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV1 }
 
     struct ForeignLogV1 for ForeignLog { own_from: u32, rewind: Option<RewindV1>, is_waiting: bool }
-    without { restored_below: LeaderEpoch(0), shown: LeaderEpoch(0), reported_rewind: 0 }
+    without { restored_below: LeaderEpoch(0), shown: LeaderEpoch(0), reported_rewind: 0, renamed_below: LeaderEpoch(0) }
 
     struct ForeignLogRestoredV2 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV2 }
 
     struct ForeignLogV2 for ForeignLog { own_from: u32, rewind: Option<RewindV1>, is_waiting: bool, restored_below: u32 }
-    without { shown: LeaderEpoch(0), reported_rewind: 0 }
+    without { shown: LeaderEpoch(0), reported_rewind: 0, renamed_below: LeaderEpoch(0) }
 
     struct ForeignLogRestoredV3 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV3 }
 
@@ -125,6 +125,7 @@ stored_structs! {
         restored_below: u32,
         shown: u32,
         reported_rewind: u32,
+        renamed_below: u32,
     }
 }
 

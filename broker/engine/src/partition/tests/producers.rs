@@ -98,6 +98,36 @@ fn after_a_switch_a_batch_is_the_retry_of_a_copied_one_unless_that_was_restored(
 }
 
 #[test]
+fn a_batch_never_passes_for_a_retry_of_one_from_before_a_rename() {
+    for restarts in [false, true] {
+        let mut trio = Trio::new();
+        assert_eq!(trio.send(numbered(7, 0)), Some(Ok(0)));
+        for offset in [1, 2] {
+            trio.commit(|view| view.foreign.log.renamed_below = view.leader_epoch.next());
+            if restarts {
+                trio.power_cycle(2);
+            }
+            for leader in [2, 3] {
+                trio.lead(leader);
+                trio.wait(1_000);
+                assert_eq!(trio.send(numbered(7, 0)), Some(Ok(offset)), "stored once, with broker {leader} as leader");
+            }
+        }
+        trio.assert_equal(3);
+    }
+}
+
+#[test]
+fn after_a_switch_a_batch_is_the_retry_of_a_copied_one_unless_that_preceded_a_rename() {
+    for (renamed_below, offset) in [(SOURCE_EPOCH, 0), (SOURCE_EPOCH + 1, 1)] {
+        let mut trio = Trio::mirror();
+        trio.commit(|view| view.foreign.log.renamed_below = LeaderEpoch(renamed_below));
+        trio.copy(&[stamped(batch(0, "a").to_vec(), 0, SOURCE_EPOCH)]);
+        assert_eq!(trio.send_after_switch(2, 0), Some(Ok(offset)));
+    }
+}
+
+#[test]
 fn a_mirror_that_began_after_the_restored_batches_keeps_what_it_has_inherited() {
     let mut trio = Trio::mirror();
     trio.commit(|view| (view.config.replaces_markers, view.foreign.log.restored_below) = (true, LeaderEpoch(2)));

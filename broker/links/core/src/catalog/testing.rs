@@ -51,6 +51,7 @@ pub(crate) fn listed(number: u8, name: &str, configs: &[(&str, &str)]) -> Catalo
         name: name.to_owned(),
         leader_epochs: vec![0],
         restored_below: Vec::new(),
+        renamed_below: Vec::new(),
         configs,
         own_configs: Vec::new(),
         created_ms: 0,
@@ -226,6 +227,9 @@ impl Cluster {
         let partitions = raised.collect();
         self.apply(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
         if let Some(fact) = self.image.restore_to_mirror(topic, &request.restored_below, &request.source_epochs) {
+            self.apply(Fact::RestoreMirrored(fact));
+        }
+        if let Some(fact) = self.image.rename_to_mirror(topic, &request.renamed_below) {
             self.apply(Fact::RestoreMirrored(fact));
         }
     }

@@ -76,6 +76,17 @@ fn a_mirror_learns_which_batches_were_restored_and_can_pass_that_on() {
 }
 
 #[test]
+fn a_mirror_learns_which_batches_preceded_a_rename_and_can_pass_that_on() {
+    let (mut source, mut mirror) = pair();
+    source.grow(id(1), 3);
+    let mut catalog = pb::Catalog { hash: 0, ..source.catalog() };
+    mirror.follow(&catalog, 0);
+    catalog.topics[0].renamed_below = vec![3, 4];
+    assert_eq!(mirror.follow(&catalog, 0), Followed::default());
+    assert_eq!(topics::listed(&mirror.image, mirror.image.topics.get(id(1)).unwrap()).renamed_below, [3, 4]);
+}
+
+#[test]
 fn a_change_that_removes_records_waits_for_the_grace_time() {
     let (mut source, mut mirror) = pair();
     source.set(orders(), "retention.ms", "1000");

@@ -28,6 +28,7 @@ pub(crate) fn listed(image: &MetadataImage, topic: &Topic) -> CatalogTopic {
         configs: configs::listed(image, topic.id),
         created_ms: topic.created_ms,
         restored_below: image.restored_epochs(topic),
+        renamed_below: image.renamed_epochs(topic),
         own_configs: own_configs(image, topic.id).map(|(key, _)| key.to_owned()).collect(),
     }
 }
@@ -37,8 +38,8 @@ pub(crate) fn recreation(image: &MetadataImage, topic: &CatalogTopic) -> Option<
     let (id, mut round) = (check(topic).ok()?, Round::new(image, Waits::default(), 0));
     let configs = round.changes(image, (id, topic), false, &mut Findings::default());
     let (name, source_epochs) = (topic.name.clone(), topic.leader_epochs.clone());
-    let (topic_id, restored_below) = (topic_id_bytes(id), Vec::new());
-    Some(Change::RecreateTopic(MirrorTopic { topic_id, name, source_epochs, configs, restored_below }))
+    let (topic_id, restored_below, renamed_below) = (topic_id_bytes(id), Vec::new(), Vec::new());
+    Some(Change::RecreateTopic(MirrorTopic { topic_id, name, source_epochs, configs, restored_below, renamed_below }))
 }
 
 /// The id of a topic that can be mirrored, or why it cannot.
@@ -222,9 +223,17 @@ fn mirror(
     });
     let exists = local.is_some_and(|local| local.is_live() && local.name == topic.name);
     let lacks_restore = image.restore_to_mirror(id, &topic.restored_below, &topic.leader_epochs).is_some();
-    (!exists || lacks_gap || lacks_restore || !configs.is_empty()).then(|| {
+    let lacks_rename = image.rename_to_mirror(id, &topic.renamed_below).is_some();
+    (!exists || lacks_gap || lacks_restore || lacks_rename || !configs.is_empty()).then(|| {
         let (name, source_epochs) = (topic.name.clone(), topic.leader_epochs.clone());
-        let restored_below = topic.restored_below.clone();
-        Change::MirrorTopic(MirrorTopic { topic_id: topic_id_bytes(id), name, source_epochs, configs, restored_below })
+        let (restored_below, renamed_below) = (topic.restored_below.clone(), topic.renamed_below.clone());
+        Change::MirrorTopic(MirrorTopic {
+            topic_id: topic_id_bytes(id),
+            name,
+            source_epochs,
+            configs,
+            restored_below,
+            renamed_below,
+        })
     })
 }

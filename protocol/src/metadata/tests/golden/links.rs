@@ -62,7 +62,11 @@ fn linked() -> TopicLinked {
 }
 
 pub(super) fn mirrored_restore() -> RestoreMirrored {
-    RestoreMirrored { topic: topic(), restored_below: vec![LeaderEpoch(2), LeaderEpoch(300)] }
+    RestoreMirrored {
+        topic: topic(),
+        restored_below: vec![LeaderEpoch(2), LeaderEpoch(300)],
+        renamed_below: vec![LeaderEpoch(5)],
+    }
 }
 
 pub(super) fn shown() -> Fact {
@@ -105,7 +109,13 @@ pub(super) fn restored() -> [Restored; 7] {
         }),
         Restored::ForeignLogRestored(ForeignLogRestored {
             at,
-            log: ForeignLog { restored_below: LeaderEpoch(300), shown: LeaderEpoch(7), reported_rewind: 2, ..log },
+            log: ForeignLog {
+                restored_below: LeaderEpoch(300),
+                shown: LeaderEpoch(7),
+                reported_rewind: 2,
+                renamed_below: LeaderEpoch(5),
+                ..log
+            },
         }),
         Restored::PrefixRestored(ProducerPrefixChosen { prefix: 2_000 }),
     ]
