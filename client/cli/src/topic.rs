@@ -468,6 +468,7 @@ async fn restore(arguments: Restore, context: &Context) -> Result<Exit, Failure>
         await_leaders(&admin, name, "restored", LEADERS_WAIT_MS).await?;
     }
     context.out.show(&view, || format!("topic {name} restored"))?;
+    eprintln!("note: {}", assigned_consumers_text(name));
     if allow_incomplete_copy {
         match groups_with_offsets(&admin, name).await {
             Ok(groups) if groups.is_empty() => {}
@@ -497,6 +498,14 @@ async fn groups_with_offsets(admin: &Admin, topic: &str) -> Result<Vec<String>, 
     Ok(found)
 }
 
+/// Brokers cannot name these consumers, since they are no members of their groups.
+fn assigned_consumers_text(topic: &str) -> String {
+    format!(
+        "stop consumers that use assign() and started while {topic} did not exist. They go by auto.offset.reset, and their commits \
+         replace the restored offsets."
+    )
+}
+
 fn returned_offsets_text(topic: &str, groups: &[String]) -> String {
     format!(
         "these groups have offsets in {topic} again: {}. In a link's copy they may be older than the owner's, or belong to a group that \
@@ -513,6 +522,12 @@ fn config_text(configs: &[(String, String)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restore_says_which_consumers_miss_its_offsets() {
+        let text = assigned_consumers_text("orders");
+        assert!(text.starts_with("stop consumers that use assign() and started while orders did not exist."), "{text}");
+    }
 
     #[test]
     fn a_description_shows_the_goal_the_rule_that_follows_and_what_is_unusual() {
