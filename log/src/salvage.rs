@@ -26,12 +26,12 @@ use crate::{Basis, EpochStart, HeaderTimes, Log, LogConfig, Provenance};
 use reader::{Intact, Reached, Reader, read_header};
 
 /// No log has this basis. So a replica with it copies anew as a follower, and makes all others copy from it as a leader.
-const UNIQUE_BASIS: Basis = Basis { end: u64::MAX, epoch: 0, edition: 0 };
+const UNIQUE_BASIS: Basis = Basis { end: u64::MAX, epoch: 0, edition: 0, salvaged_in: 0 };
 
 impl Basis {
     /// True for a salvaged log and for every replica that has copied it, since it begins an edition when it is elected.
     pub(crate) fn may_be_salvaged(self) -> bool {
-        self == UNIQUE_BASIS || self.edition > 0
+        self.end == UNIQUE_BASIS.end || self.edition > 0
     }
 }
 
@@ -51,9 +51,8 @@ pub struct Salvage {
     /// Markers may be lost below this offset, see [`Log::forgotten`]. 0 unless the log has several holes, or some offsets are `unmarked`.
     /// A copy that is under way notices only a change, so it is above that of the damaged log, even if that takes it beyond the end.
     pub forgotten: u64,
-    /// A transaction may have all its records in a hole, of this salvage or an earlier one, and its marker beyond the end. Even a known
-    /// end does not rule that out, because the replica may have been behind its leader.
-    pub may_hide_transaction: bool,
+    /// The new log has a hole, or may have one from an earlier salvage. Its leaders then tell mirrors and backups of its election.
+    pub may_have_holes: bool,
     /// Offsets of transactions that stay open, although their marker may have been in a hole.
     pub open: Vec<Range<u64>>,
     /// Segments whose batches were checked one by one, but not by the hash over all of them.
@@ -163,8 +162,6 @@ struct Transactions {
     undecided: Vec<Range<u64>>,
     aborts: Vec<Abort>,
     unmarked: Vec<Range<u64>>,
-    /// The log has a hole from an earlier salvage.
-    has_old_hole: bool,
 }
 
 fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
@@ -176,7 +173,6 @@ fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
 
 impl Transactions {
     fn take(&mut self, header: &Header, holes: &[Range<u64>]) {
-        self.has_old_hole |= header.ends_hole();
         if !header.attributes.is_transactional() {
             return;
         }
@@ -200,21 +196,19 @@ impl Transactions {
         }
     }
 
-    /// Completes the report after the last batch. `forgotten` is that of the damaged log.
-    fn report(mut self, found: &mut Salvage, forgotten: u64) {
+    /// Completes the report after the last batch. `forgotten` and `had_holes` are about the damaged log.
+    fn report(mut self, found: &mut Salvage, forgotten: u64, had_holes: bool) {
         let open = self.open.into_values().filter(|(holes, ..)| *holes < found.lost.len());
         found.open = open.flat_map(|(_, _, offsets)| offsets).collect();
         self.aborts.sort_by_key(|abort| abort.offset);
         (found.undecided, found.unmarked, found.aborts) = (joined(self.undecided), joined(self.unmarked), self.aborts);
-        let has_several = found.lost.len() + usize::from(self.has_old_hole) > 1;
+        let has_several = found.lost.len() + usize::from(had_holes) > 1;
         if let Some(last) = found.lost.last().filter(|_| has_several) {
             // If the log ended before its last hole, a copy could go on from there, and would never meet it.
             found.offsets.end = found.offsets.end.max(last.end);
         }
         let last_hole = found.lost.iter().rfind(|hole| hole.end <= found.offsets.end);
-        // Without the state file, the loss of the first segments leaves no hole.
-        let may_lack_start = !found.has_state && found.offsets.start > 0;
-        found.may_hide_transaction = last_hole.is_some() || self.has_old_hole || may_lack_start;
+        found.may_have_holes = last_hole.is_some() || had_holes;
         // This makes a backup that is behind copy the log anew, and so costs it the records that were lost here.
         let last_hole = last_hole.filter(|_| has_several || !found.unmarked.is_empty());
         found.forgotten = last_hole.map_or(0, |hole| hole.end.max(forgotten + 1));
@@ -318,7 +312,9 @@ impl<'a> DamagedFiles<'a> {
             found.is_end_known = reader.mark.is_some_and(|mark| !mark.finalized) && !reader.has_torn_end;
             reached.offset = end;
         }
-        transactions.report(&mut found, self.state.as_ref().map_or(0, |state| state.forgotten));
+        // The batches cannot tell: the damage may have hit the end of an earlier hole, or the first segments with the state file.
+        let had_holes = self.state.as_ref().is_none_or(|state| state.basis.salvaged_in > 0);
+        transactions.report(&mut found, self.state.as_ref().map_or(0, |state| state.forgotten), had_holes);
         Ok(found)
     }
 
@@ -393,7 +389,8 @@ impl<'a> DamagedFiles<'a> {
         log.store_producer_snapshot(&[])?;
         log.sync()?;
         log.drop_head(start)?;
-        log.store_basis(UNIQUE_BASIS)?;
+        let salvaged_in = if examined.may_have_holes { u32::MAX } else { state.basis.salvaged_in };
+        log.store_basis(Basis { salvaged_in, ..UNIQUE_BASIS })?;
         Ok(log)
     }
 }

@@ -38,7 +38,8 @@ impl Repair for RepairService {
             || status(ApiError::new(ErrorCode::NotLeader, "no high watermark of that leader epoch is known here"));
         let History { epochs, high_watermark, basis } = history.ok_or_else(refusal)?;
         let epochs = epochs.iter().map(|it| EpochStart { epoch: it.epoch, start_offset: it.start }).collect();
-        let basis = basis.map(|log::Basis { end, epoch, edition }| Basis { end, epoch, edition });
+        let basis =
+            basis.map(|log::Basis { end, epoch, edition, salvaged_in }| Basis { end, epoch, edition, salvaged_in });
         Ok(Response::new(ReadEpochsResponse { epochs, high_watermark, basis }))
     }
 }
@@ -55,7 +56,7 @@ pub(super) async fn history(
     let call = |channel| async move { repair_client(channel).read_epochs(request).await };
     let ReadEpochsResponse { epochs, high_watermark, basis } = peers.call(leader, REPAIR_READ_MS, call).await.ok()?;
     let epochs = epochs.iter().map(|it| log::EpochStart { epoch: it.epoch, start: it.start_offset }).collect();
-    let basis = basis.map(|Basis { end, epoch, edition }| log::Basis { end, epoch, edition });
+    let basis = basis.map(|Basis { end, epoch, edition, salvaged_in }| log::Basis { end, epoch, edition, salvaged_in });
     Some(History { epochs, high_watermark, basis })
 }
 

@@ -41,6 +41,9 @@ pub struct Basis {
     pub epoch: u32,
     /// The epoch of the last leader that had lost its basis, if this log is that leader's or a copy of it. Otherwise 0.
     pub edition: u32,
+    /// The epoch of the last election since which this log may have holes where earlier leaders had records. 0 if there was none, and
+    /// `u32::MAX` while a salvaged log waits for its election. Unlike an edition, it does not change when only the log's end is lost.
+    pub salvaged_in: u32,
 }
 
 /// What is stored in the log's directory beside its segments.
@@ -379,8 +382,9 @@ mod tests {
 
     #[test]
     fn a_basis_follows_what_older_versions_read() {
-        let state = DirState { start: 7, basis: Basis { end: 9, epoch: 2, edition: 3 }, ..DirState::new() };
-        let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 9, 2, 3];
+        let basis = Basis { end: 9, epoch: 2, edition: 4, salvaged_in: 3 };
+        let state = DirState { start: 7, basis, ..DirState::new() };
+        let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 9, 2, 4, 3];
         assert_eq!((state.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(state)));
         assert_eq!(postcard::from_bytes(&stored[7..]), Ok((Provenance::default(), None::<EpochStart>)));
     }
@@ -388,7 +392,7 @@ mod tests {
     #[test]
     fn past_epochs_follow_what_older_versions_read() {
         let state = DirState { start: 7, past: vec![EpochStart { epoch: 2, start: 3 }], ..DirState::new() };
-        let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, 2, 3];
+        let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3];
         assert_eq!((state.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(state)));
     }
 
@@ -396,11 +400,11 @@ mod tests {
     fn the_snapshot_flag_has_a_version_and_follows_what_older_versions_read() {
         let old = DirState { start: 7, ..DirState::new() };
         let new = DirState { had_snapshot: true, ..old.clone() };
-        let mut stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 1];
+        let mut stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1];
         assert_eq!((new.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(new)));
         let in_release_0_3 = postcard::from_bytes::<(DirState, u64, u8, Provenance, Option<EpochStart>)>(&stored);
         assert_eq!(in_release_0_3, Ok((old, 0, 1, Provenance::default(), None)));
-        stored[14] = SNAPSHOT_FLAG_VERSION + 1;
+        stored[15] = SNAPSHOT_FLAG_VERSION + 1;
         assert!(DirState::decode(&stored).is_err());
     }
 
@@ -411,11 +415,11 @@ mod tests {
         new.later_horizons.without_room.insert(8, 5);
         new.later_horizons.hold(9);
         new.later_horizons.hold(11);
-        let mut stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1, 1, 8, 10, 1, 9, 11, 0];
+        let mut stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1, 1, 8, 10, 1, 9, 11, 0];
         assert_eq!((new.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(new)));
         let in_release_0_3 = postcard::from_bytes::<(DirState, u64, u8, Provenance, Option<EpochStart>)>(&stored);
         assert_eq!(in_release_0_3, Ok((old, 0, 1, Provenance::default(), None)));
-        stored[16] = LATER_HORIZONS_VERSION + 1;
+        stored[17] = LATER_HORIZONS_VERSION + 1;
         assert!(DirState::decode(&stored).is_err());
     }
 

@@ -338,7 +338,7 @@ fn a_copy_of_a_salvaged_log_forgets_more_once_it_is_compacted_that_far_and_an_or
     for (edition, expected) in [(1, salvaged), (0, ordinary)] {
         let (mut log, _) = open(&disk(), tiny());
         log.reset_for_copy(0, 5).expect("reset");
-        log.store_basis(Basis { end: 3, epoch: 1, edition }).expect("a sound disk");
+        log.store_basis(Basis { end: 3, epoch: 1, edition, salvaged_in: 0 }).expect("a sound disk");
         with_deleted_key(3).iter().for_each(|batch| log.append(log.end_offset(), batch).expect("append"));
         for (round, state) in expected.into_iter().enumerate() {
             assert_eq!(compact_further(&mut log, u64::MAX), state, "edition {edition}, round {round}");
@@ -360,13 +360,46 @@ fn every_hole_may_hide_a_transaction_even_if_the_end_is_known_or_the_hole_is_fro
         file.write_at(0, &[0; SEGMENT_HEADER_BYTES as usize]).expect("there is room");
         let lost_end = examined(disk, dir);
         assert!(whole_end.is_end_known && !lost_end.is_end_known);
-        [whole_end.may_hide_transaction, lost_end.may_hide_transaction]
+        [whole_end.may_have_holes, lost_end.may_have_holes]
     };
     let steps = [(8, false), (8, true), (7, false), (9, false), (9, true)];
     assert_eq!(may_hide(&damaged_transactions(&steps, &[]), &log_dir()), [false; 2]);
     let disk = damaged_transactions(&steps, &[2]);
     salvaged(&disk);
     assert_eq!([may_hide(&disk, &log_dir()), may_hide(&disk, Path::new("/data/new"))], [[true; 2]; 2]);
+}
+
+/// The report, and the new log.
+fn salvaged_to(disk: &MemStorage, dir: &Path, to: &str) -> (Salvage, Log) {
+    let storage: Arc<dyn Storage> = Arc::new(disk.clone());
+    let files = DamagedFiles::open(&storage, dir).expect("it exists");
+    let found = files.examine().expect("it can be listed");
+    let log = files.write(&found, Path::new(to)).expect("there is room");
+    (found, log)
+}
+
+#[test]
+fn only_a_salvage_that_leaves_a_hole_is_told_to_copies() {
+    let steps = [(8, false), (8, true), (7, false), (9, false), (9, true)];
+    for (lost, salvaged_in) in [(2, u32::MAX), (4, 0)] {
+        let (found, log) = salvaged_to(&damaged_transactions(&steps, &[lost]), &log_dir(), "/data/new");
+        assert_eq!((found.may_have_holes, log.basis().salvaged_in), (salvaged_in > 0, salvaged_in), "{found:?}");
+    }
+}
+
+#[test]
+fn a_second_salvage_that_loses_the_end_of_the_first_hole_writes_another_and_is_told_to_copies() {
+    let steps = [(8, false), (8, true), (7, false), (7, false), (9, false), (9, true)];
+    let (disk, first) = (damaged_transactions(&steps, &[2, 3]), Path::new("/data/new"));
+    salvaged(&disk);
+    // Two batches and a gap come before the hole's last batch, and two batches after it.
+    let half = 2 * of_producer(0, 8, false, b"a").len() + Header::LEN;
+    let file = disk.open(&first.join(format!("{:020}.log", 0))).expect("it exists");
+    file.write_at(SEGMENT_HEADER_BYTES + half as u64, &vec![0; half]).expect("there is room");
+    let (found, log) = salvaged_to(&disk, first, "/data/newer");
+    assert_eq!((found.offsets, found.may_have_holes, log.basis().salvaged_in), (0..6, true, u32::MAX));
+    let ends = read_all(&log).into_iter().map(|batch| header(&batch)).filter(Header::ends_hole);
+    assert_eq!(ends.map(|end| end.base_offset).collect::<Vec<_>>(), [5]);
 }
 
 #[test]
@@ -382,7 +415,7 @@ fn first_segments_that_are_gone_with_the_state_file_may_hide_a_transaction() {
         disk.remove(file).expect("it exists");
     }
     let found = examined(&disk, &log_dir());
-    assert!(found.lost.is_empty() && found.may_hide_transaction, "{found:?}");
+    assert!(found.lost.is_empty() && found.may_have_holes, "{found:?}");
 }
 
 #[test]

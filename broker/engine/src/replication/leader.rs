@@ -173,7 +173,10 @@ mod tests {
             high_watermark: None,
             log_start: 0,
             batches: Parts::default(),
-            notes: PushNotes { basis: Basis { end: 9, epoch: 1, edition: 2 }, times: HeaderTimes::Doubtful },
+            notes: PushNotes {
+                basis: Basis { end: 9, epoch: 1, edition: 2, salvaged_in: 2 },
+                times: HeaderTimes::Doubtful,
+            },
             deleted: broker_replica::input::Deleted {
                 batches: vec![StoredBatch { sequence, base: 5, end: 7 }],
                 epochs: vec![log::EpochStart { epoch: 1, start: 4 }],

@@ -53,12 +53,12 @@ pub(super) fn subscribe_message(at: TopicPartition, subscribe: &FollowerLog) -> 
     }
 }
 
-fn basis(wire::Basis { end, epoch, edition }: wire::Basis) -> Basis {
-    Basis { end, epoch, edition }
+fn basis(wire::Basis { end, epoch, edition, salvaged_in }: wire::Basis) -> Basis {
+    Basis { end, epoch, edition, salvaged_in }
 }
 
-fn basis_message(Basis { end, epoch, edition }: Basis) -> wire::Basis {
-    wire::Basis { end, epoch, edition }
+fn basis_message(Basis { end, epoch, edition, salvaged_in }: Basis) -> wire::Basis {
+    wire::Basis { end, epoch, edition, salvaged_in }
 }
 
 /// None: no log can have such a batch.

@@ -6,6 +6,8 @@
 //! begins an *edition*, and the followers of other editions copy anew. A salvaged log begins one too, so a follower that has missed an
 //! unclean election and an edition may have the only copy of any of its records, and sets them all aside.
 //!
+//! The basis also has the epoch in which a log with [holes](log::salvage) was elected, for mirrors and backups. Later editions keep it.
+//!
 //! Durability comes first: members leave the ISR for this one at a time, and only while all others are in it. One that has lost its basis
 //! serves no consumer meanwhile.
 
@@ -31,13 +33,15 @@ impl OwnLog {
 
     fn basis_at(&self, end: u64, edition: u32) -> Basis {
         let epoch = end.checked_sub(1).and_then(|last| self.epochs.epoch_at(last));
-        epoch.map_or_else(Basis::default, |epoch| Basis { end, epoch, edition })
+        let basis = epoch.map_or_else(Basis::default, |epoch| Basis { end, epoch, edition, salvaged_in: 0 });
+        Basis { salvaged_in: self.basis.salvaged_in, ..basis }
     }
 
     /// This log becomes the leader's.
     pub(super) fn lead_in(&mut self, epoch: LeaderEpoch) {
         if !self.has(self.basis) {
             self.basis = self.basis_at(self.end, epoch.0);
+            self.basis.salvaged_in = self.basis.salvaged_in.min(epoch.0);
         }
     }
 

@@ -171,7 +171,8 @@ fn members_that_have_lost_their_basis_copy_anew_one_at_a_time() {
     let mut rig = Rig::over(Rig::log(&[(0, 30, 1)]), 30);
     let full = PartitionView { leader_epoch: LeaderEpoch(5), ..view() };
     rig.assign(full.clone());
-    let (basis, last_epoch) = (Some(log::Basis { end: 40, epoch: 1, edition: 0 }), Some(LeaderEpoch(1)));
+    let (basis, last_epoch) =
+        (Some(log::Basis { end: 40, epoch: 1, edition: 0, salvaged_in: 0 }), Some(LeaderEpoch(1)));
     let mut effects = Vec::new();
     for id in [TWO, THREE] {
         effects.extend(rig.step(Input::Subscribe(FollowerLog { basis, last_epoch, ..rig.ack(id, 1, 30, 30) })));
@@ -187,13 +188,14 @@ fn a_differing_follower_copies_anew_before_it_joins_even_if_writes_wait_for_it()
     for isr in [vec![ME], vec![ME, THREE]] {
         let mut rig = Rig::over(Rig::log(&[(0, 30, 1)]), 30);
         rig.assign(PartitionView { leader_epoch: LeaderEpoch(5), isr: isr.into_iter().collect(), ..view() });
-        let (basis, last_epoch) = (Some(log::Basis { end: 40, epoch: 1, edition: 0 }), Some(LeaderEpoch(1)));
+        let (basis, last_epoch) =
+            (Some(log::Basis { end: 40, epoch: 1, edition: 0, salvaged_in: 0 }), Some(LeaderEpoch(1)));
         let effects = rig.step(Input::Subscribe(FollowerLog { basis, last_epoch, ..rig.ack(TWO, 1, 30, 30) }));
         assert!(matches!(answered(&effects), Some(ToFollower::CopyAnew { .. })), "{effects:?}");
     }
 }
 
-const LOST_BASIS: log::Basis = log::Basis { end: 40, epoch: 1, edition: 0 };
+const LOST_BASIS: log::Basis = log::Basis { end: 40, epoch: 1, edition: 0, salvaged_in: 0 };
 
 #[test]
 fn the_only_follower_leaves_the_isr_and_the_elr_to_copy_anew() {
@@ -233,13 +235,23 @@ fn a_member_that_has_lost_its_basis_serves_no_consumer() {
 
 /// The leader of epoch 5, whose log was salvaged up to 30, and has forgotten markers below 20.
 fn salvaged(unclean_epoch: u32, own_from: u32) -> Rig {
-    let unique = log::Basis { end: u64::MAX, epoch: 0, edition: 0 };
+    let unique = log::Basis { end: u64::MAX, epoch: 0, edition: 0, salvaged_in: 0 };
     let mut rig = Rig::over(RecoveredLog { forgotten: 20, basis: unique, ..Rig::log(&[(0, 30, 1)]) }, 0);
     let mut elected = compacted(PartitionView { leader_epoch: LeaderEpoch(5), ..view() });
     elected.unclean.epoch = Some(LeaderEpoch(unclean_epoch));
     elected.foreign.log.own_from = LeaderEpoch(own_from);
     rig.assign(elected);
     rig
+}
+
+#[test]
+fn a_salvaged_log_takes_the_epoch_of_its_election_and_any_other_edition_keeps_what_it_had() {
+    let waiting = log::Basis { end: u64::MAX, epoch: 0, edition: 0, salvaged_in: u32::MAX };
+    for (basis, salvaged_in) in [(waiting, 5), (LOST_BASIS, 0), (log::Basis { salvaged_in: 3, ..LOST_BASIS }, 3)] {
+        let mut rig = Rig::over(RecoveredLog { basis, ..Rig::log(&[(0, 30, 1)]) }, 0);
+        rig.assign(compacted(PartitionView { leader_epoch: LeaderEpoch(5), ..view() }));
+        assert_eq!(rig.replica.basis(), log::Basis { end: 30, epoch: 1, edition: 5, salvaged_in });
+    }
 }
 
 /// What that leader tells broker 3.
@@ -271,7 +283,11 @@ fn a_follower_that_has_missed_a_salvage_sets_its_whole_log_aside() {
 #[test]
 fn a_follower_is_told_to_keep_its_log_only_if_it_has_missed_both_an_edition_and_an_unclean_election() {
     for (edition, unclean_epoch) in [(5, 5), (0, 1)] {
-        let answer = answer_after_salvage(salvaged(unclean_epoch, 0), 15, log::Basis { end: 30, epoch: 1, edition });
+        let answer = answer_after_salvage(
+            salvaged(unclean_epoch, 0),
+            15,
+            log::Basis { end: 30, epoch: 1, edition, salvaged_in: 0 },
+        );
         assert!(matches!(answer, ToFollower::CopyAnew { sets_aside: false, .. }), "{answer:?}");
     }
 }
@@ -279,7 +295,8 @@ fn a_follower_is_told_to_keep_its_log_only_if_it_has_missed_both_an_edition_and_
 #[test]
 fn a_follower_with_foreign_epochs_is_told_to_keep_its_log_after_a_salvage() {
     for (edition, is_kept) in [(0, true), (5, false)] {
-        let answer = answer_after_salvage(salvaged(5, 5), 15, log::Basis { end: 30, epoch: 1, edition });
+        let answer =
+            answer_after_salvage(salvaged(5, 5), 15, log::Basis { end: 30, epoch: 1, edition, salvaged_in: 0 });
         assert_eq!(matches!(answer, ToFollower::CopyAnew { sets_aside: true, .. }), is_kept, "{answer:?}");
     }
 }

@@ -106,7 +106,7 @@ fn print(found: &Salvage) {
     } else if !found.is_end_known {
         println!("the end of the log is damaged or unfinished: later records may be LOST too");
     }
-    if found.may_hide_transaction {
+    if found.may_have_holes {
         println!("a mirror or a backup that has records which this log has lost may lack their transaction's marker");
         println!(
             "if the topic has transactions, have those copy it anew, or they may show ABORTED records as committed"

@@ -429,7 +429,7 @@ fn a_damaged_log_is_compared_by_its_intact_batches() {
 
 #[test]
 fn a_damaged_log_stays_reported_if_another_replica_was_salvaged() {
-    let (core, basis) = (with_damaged_batch(), Some(log::Basis { end: 8, epoch: 1, edition: 2 }));
+    let (core, basis) = (with_damaged_batch(), Some(log::Basis { end: 8, epoch: 1, edition: 2, salvaged_in: 2 }));
     let epochs = vec![log::EpochStart { epoch: 1, start: 0 }];
     let history = moved_logs::History { epochs, high_watermark: 8, basis };
     moved_logs::list(&core.data).expect("lists")[0].compare(&core.data, &core.image, &history).expect("reads");

@@ -166,7 +166,7 @@ fn a_moved_replica_that_has_missed_a_salvage_stays_reported_although_its_epochs_
         let mut core = core(&MemStorage::new());
         find(&mut core, at(10, 1));
         take(&mut core, recovered_image(None));
-        let basis = Some(log::Basis { end: 5, epoch: 1, edition });
+        let basis = Some(log::Basis { end: 5, epoch: 1, edition, salvaged_in: edition });
         let history = History { epochs: vec![log::EpochStart { epoch: 1, start: 0 }], high_watermark: 5, basis };
         list(&core.data).expect("lists")[0].compare(&core.data, &core.image, &history).expect("a sound disk");
         assert_eq!(noticed(&core).pop().map(|(kind, _)| kind), expected);
