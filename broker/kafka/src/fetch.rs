@@ -152,7 +152,9 @@ pub(crate) async fn fetch(
     let mut deleted = deleted::DeletedBatches::default();
     for (Located { wanted, nearer, at }, answer) in located.into_iter().zip(partitions) {
         let mut partition = partition_response(&mut response, request.isolation_level, &wanted, nearer, answer);
-        partition.has_right_times &= is_link;
+        if !is_link {
+            (partition.has_right_times, partition.salvaged_in) = (false, 0);
+        }
         if let Some(at) = at.ok().filter(|_| is_link && wanted.partition.wants_deleted_batches) {
             deleted.add(context, (at, &wanted.partition), &mut partition, &mut held).await;
         }
@@ -273,9 +275,10 @@ fn partition_response(
             partition.preferred_read_replica = i32::try_from(nearer.0).unwrap_or(-1);
             return partition;
         }
-        (Ok(Batches { bytes, aborted, has_right_times, .. }), _) => {
+        (Ok(Batches { bytes, aborted, has_right_times, salvaged_in, .. }), _) => {
             partition.aborted_transactions = is_committed_only.then(|| aborted::list(&aborted, &bytes));
             (partition.records, partition.has_right_times) = (Records(bytes), has_right_times);
+            partition.salvaged_in = i32::try_from(salvaged_in).unwrap_or(i32::MAX);
             return partition;
         }
     };
@@ -480,6 +483,20 @@ mod tests {
                 () = shard => panic!("the shard has ended"),
             };
             assert_eq!(response.responses[0].partitions[0].has_right_times, is_told);
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_link_is_told_of_a_salvage() {
+        for (client, told) in [(LINK_SOFTWARE, 5), ("app", 0)] {
+            let ((context, queues), mut asked, mut remembered) = (context(), asked(12), FetchState::default());
+            asked.caller.client_id = Some(client.to_owned());
+            let shard = serve(context.clone(), queues, |_| Ok(Batches { salvaged_in: 5, ..Batches::from(batch(10)) }));
+            let (response, _) = tokio::select! {
+                answer = fetch(&context, BrokerId(1), &asked, request(&[0]), &mut remembered) => answer,
+                () = shard => panic!("the shard has ended"),
+            };
+            assert_eq!(response.responses[0].partitions[0].salvaged_in, told);
         }
     }
 

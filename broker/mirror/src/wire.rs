@@ -129,6 +129,9 @@ pub(crate) fn fetched(response: FetchResponse) -> Fetched {
             let Some(number) = known(partition.partition_index) else { continue };
             let at = TopicPartition { topic: TopicId(topic.topic_id), partition: number };
             fetched.with_right_times.extend(partition.has_right_times.then_some(at));
+            if let Ok(epoch @ 1..) = u32::try_from(partition.salvaged_in) {
+                fetched.salvaged_in.insert(at, epoch);
+            }
             let mut deleted: Vec<_> = partition.deleted_batches.iter().filter_map(deleted_batch).collect();
             deleted.sort_unstable_by_key(|batch| batch.end);
             fetched.deleted.extend((!deleted.is_empty()).then_some((at, deleted)));

@@ -88,6 +88,8 @@ pub struct Batches {
     pub is_watched: bool,
     /// The largest timestamp in each header is known to be that of its records.
     pub has_right_times: bool,
+    /// See [`log::Basis::salvaged_in`]. 0 if there are no batches.
+    pub salvaged_in: u32,
 }
 
 impl From<Bytes> for Batches {

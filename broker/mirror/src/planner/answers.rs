@@ -30,6 +30,8 @@ struct Response {
     is_rationed: bool,
     /// The source vouches for this partition's batch headers.
     has_right_times: bool,
+    /// See [`Fetched::salvaged_in`]. 0 for any other log.
+    salvaged_in: u32,
 }
 
 fn record_bytes(answer: &Answer) -> usize {
@@ -101,7 +103,8 @@ impl LinkCopy {
         let is_oversize = bytes > request.reserved;
         for part in &request.parts {
             let has_right_times = fetched.with_right_times.contains(&part.at);
-            let response = Response { id, broker, lane, is_oversize, is_rationed, has_right_times };
+            let salvaged_in = fetched.salvaged_in.get(&part.at).copied().unwrap_or(0);
+            let response = Response { id, broker, lane, is_oversize, is_rationed, has_right_times, salvaged_in };
             if let Some(deleted) = fetched.deleted.remove(&part.at)
                 && let Some(Phase::Comparing(search)) = self.current(*part).map(|partition| &mut partition.phase)
             {
@@ -303,6 +306,7 @@ impl LinkCopy {
         let Some(Phase::Copying(stream)) = self.current(part).map(|partition| &mut partition.phase) else { return };
         stream.forget(part.offset);
         stream.extend_to(high_watermark.unwrap_or(0));
+        stream.note_salvage(response.salvaged_in);
         let run = Run { has_right_times: response.has_right_times, ..Run::check(records, part.offset) };
         let is_empty = run.infos.is_empty() && run.stop.is_none();
         let offsets = run.base().zip(run.end()).and_then(|(base, end)| usize::try_from(end - base).ok());

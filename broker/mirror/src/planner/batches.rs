@@ -32,7 +32,7 @@ pub(super) enum Stop {
     Invalid(String),
     /// It begins inside the local log, and ends beyond it. No copy of the source's log ends there.
     Straddles,
-    /// It ends a hole, which may have had the marker of the local log's transaction that begins at this offset.
+    /// A salvage may have lost the marker of the local log's transaction that begins at this offset, and it lay no later than this batch.
     LostMarker(u64),
 }
 
@@ -120,14 +120,22 @@ impl Run {
         }
     }
 
-    /// Removes the transactions from `open` that these batches end, and stops before the end of a hole if any are left there. A salvaged
+    /// Removes the transactions from `open` that these batches end, and stops if any are left where a salvage may have lost markers. The
     /// source may know nothing of them, so their producers' next markers could commit aborted records.
-    pub(super) fn end_transactions(&mut self, open: &mut BTreeMap<i64, u64>) {
+    ///
+    /// Those places are the end of each hole, and the end that the salvaged log had. A leader epoch begins at that one. The source names
+    /// only its last salvage, so every rise from an epoch below `salvaged_in` counts.
+    pub(super) fn end_transactions(&mut self, open: &mut BTreeMap<i64, u64>, tip: Tip, salvaged_in: u32) {
+        let mut last = tip.epoch;
         let lost = self.infos.iter().enumerate().find_map(|(index, BatchInfo { header, .. })| {
-            if header.attributes.is_control() && header.record_count > 0 {
+            let before = std::mem::replace(&mut last, header.leader_epoch);
+            let may_follow_salvage = before < header.leader_epoch && before.is_some_and(|epoch| epoch < salvaged_in);
+            // A marker after that end may be the one of a later transaction.
+            if !may_follow_salvage && header.attributes.is_control() && header.record_count > 0 {
                 open.remove(&header.producer_id);
             }
-            if header.ends_hole() { open.values().min().map(|first| (index, *first)) } else { None }
+            let may_lack_marker = may_follow_salvage || header.ends_hole();
+            if may_lack_marker { open.values().min().map(|first| (index, *first)) } else { None }
         });
         if let Some((index, first)) = lost {
             self.truncate(index, Stop::LostMarker(first));

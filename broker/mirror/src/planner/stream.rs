@@ -20,6 +20,8 @@ pub(super) struct Stream {
     pub(super) tip: Tip,
     /// The open transactions that the log may have from before a salvage at the source: where each begins, by its producer.
     earlier_transactions: BTreeMap<i64, u64>,
+    /// The source's leader epoch that began with its last salvage, or 0.
+    salvaged_in: u32,
     /// The source has records to fetch below this offset.
     limit: u64,
     /// By offset.
@@ -109,6 +111,7 @@ impl Stream {
         Self {
             tip,
             earlier_transactions,
+            salvaged_in: 0,
             limit,
             ranges: Vec::new(),
             sizes: None,
@@ -128,6 +131,10 @@ impl Stream {
 
     pub(super) fn extend_to(&mut self, high_watermark: u64) {
         self.limit = self.limit.max(high_watermark);
+    }
+
+    pub(super) fn note_salvage(&mut self, epoch: u32) {
+        self.salvaged_in = self.salvaged_in.max(epoch);
     }
 
     /// What to fetch next with requests of about `fetch_bytes`. `record_bytes` counts until batches have arrived.
@@ -213,7 +220,7 @@ impl Stream {
         let index = self.ranges.iter().position(|range| range.response().is_some() && range.covers().0 <= from)?;
         let RangeState::Arrived { response, mut run } = self.ranges.remove(index).state else { return None };
         run.continue_from(self.tip, own_from);
-        run.end_transactions(&mut self.earlier_transactions);
+        run.end_transactions(&mut self.earlier_transactions, self.tip, self.salvaged_in);
         if let Some(last) = run.infos.last() {
             assert!(self.tip.is_empty || run.base() >= Some(from), "no offset is appended twice");
             assert!(last.header.next_offset() > from, "an append moves the log end forward");

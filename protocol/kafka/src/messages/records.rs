@@ -143,6 +143,8 @@ crate::messages! {
         20035 has_right_times: bool = 12..;
         // Likewise: the batches below the fetch offset that their producers may still retry.
         20036 deleted_batches: Vec<FetchResponseDeletedBatch> = 12..;
+        // Likewise: the leader epoch since which the log may have holes where earlier leaders had records.
+        20037 salvaged_in: i32 = 12..;
     }
 
     FetchResponseDeletedBatch {

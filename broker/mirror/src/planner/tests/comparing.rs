@@ -130,6 +130,58 @@ fn a_transaction_that_was_copied_in_the_same_leader_epoch_passes_a_hole_also_aft
     }
 }
 
+/// A mirror whose 5 batches have a record of producer 7 at offset 2, in an open transaction. The source has this batch there, and ends
+/// its epoch 1 at offset 7. The batches of `next` follow in epoch 2.
+fn behind_an_election(at_2: &Bytes, next: &[Bytes]) -> World {
+    let (mut ours, mut theirs, plain) = (log(&[(1, 2)]), log(&[(1, 2)]), template(1, 10));
+    ours.write(&in_transaction(7), 1);
+    ours.write(&plain, 2);
+    theirs.write(at_2, 1);
+    theirs.write(&plain, 4);
+    theirs.leader.epoch = 2;
+    next.iter().for_each(|batch| theirs.write(batch, 1));
+    linked(PeerKind::Seawall, LocalLog { open: [(7, 2)].into(), ..ours.copy() }, theirs)
+}
+
+fn in_transaction(producer: i64) -> Bytes {
+    let mut bytes = template(1, 10).to_vec();
+    batch::set_transactional(&mut bytes, false);
+    batch::set_producer(&mut bytes, producer, 0, 0);
+    bytes.into()
+}
+
+#[test]
+fn a_transaction_in_a_hole_whose_marker_was_beyond_the_salvaged_end_gets_no_later_marker_and_a_resync_removes_it() {
+    let next = [in_transaction(7), in_hole(Some(7), false)];
+    // The producer's next transaction may have no record here. After a second salvage, the source names only that one.
+    for (from, salvaged_in) in [(0, 2), (1, 2), (0, 3)] {
+        let mut world = behind_an_election(&in_hole(None, true), &next[from..]);
+        let source = world.source(0);
+        (source.leader.epoch, source.salvaged_in) = (salvaged_in, salvaged_in);
+        source.write(&template(1, 10), 1);
+        world.run_until(DOUBT_MS, |world| world.status(0).state == CopyState::Diverged);
+        world.run(3 * RECHECK_MS);
+        let end = world.local(0).end;
+        assert_eq!((world.status(0).diverges_at, end), (Some(2), 7), "from {from}, salvaged in {salvaged_in}");
+
+        *world.local(0) = log(&[(1, 2)]).copy();
+        world.local(0).led.leader_epoch.0 += 1;
+        world.assign();
+        world.run_until(DOUBT_MS, |world| world.is_in_sync(0));
+        let copied = world.local(0).sample(2);
+        assert!(matches!(copied, Done::Sampled { ours: Some(ours), .. } if ours.header.record_count == 0));
+    }
+}
+
+#[test]
+fn an_open_transaction_passes_an_election_unless_a_salvage_has_followed_its_epoch() {
+    for salvaged_in in [0, 1] {
+        let mut world = behind_an_election(&in_transaction(7), &[in_hole(Some(7), false)]);
+        world.source(0).salvaged_in = salvaged_in;
+        world.run_until(DOUBT_MS, |world| world.is_in_sync(0));
+    }
+}
+
 #[test]
 fn no_batch_of_kafka_counts_as_the_end_of_a_hole() {
     let mut world = before_a_hole(&[(7, 0)], &[in_hole(None, true)]);

@@ -38,12 +38,14 @@ pub(super) struct SourceLog {
     pub(super) uncommitted: u64,
     /// What every fetch is answered with.
     pub(super) refusal: Option<Outcome>,
+    /// The leader epoch that began with its last salvage, or 0.
+    pub(super) salvaged_in: u32,
 }
 
 impl SourceLog {
     pub(super) fn on(broker: u32) -> Self {
         let (leader, epochs) = (Leader { broker, epoch: 0 }, EpochTable::new());
-        Self { batches: Vec::new(), epochs, start: 0, end: 0, leader, uncommitted: 0, refusal: None }
+        Self { batches: Vec::new(), epochs, start: 0, end: 0, leader, uncommitted: 0, refusal: None, salvaged_in: 0 }
     }
 
     pub(super) fn write(&mut self, template: &Bytes, count: usize) {

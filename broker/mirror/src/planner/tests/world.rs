@@ -316,6 +316,7 @@ impl World {
                 _ => has_error = true,
             }
             fetched.deleted.extend(wanted.wants_deleted_batches().then(|| (wanted.at, self.deleted.clone())));
+            fetched.salvaged_in.insert(wanted.at, self.sources[&wanted.at].salvaged_in);
             fetched.partitions.insert(wanted.at, answer);
         }
         if may_wait && bytes == 0 && !has_error {
