@@ -46,6 +46,8 @@ pub struct Extract {
     pub log_bytes: u64,
     /// Tombstones and markers below this offset may be gone.
     pub forgotten: u64,
+    /// The leader epoch since which the log may have holes where earlier leaders had records. Zero if no salvage has left any.
+    pub salvaged_in: u32,
     /// Compaction has left at most one record of each key below this offset. Zero if it has not run.
     pub deduplicated: u64,
     /// No record at or after this position has caused one to be missing among `batches`, here or in a log that this one was copied from.

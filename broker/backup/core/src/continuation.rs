@@ -1,7 +1,8 @@
 //! Decides whether a log continues the archive's copy of it, and where the copy begins again if not.
 //!
 //! A copy is read piece by piece, from whichever replica leads, while retention and compaction go on. Invariant: the pieces fit together.
-//! They are of one history and have no gap, and no piece has a value whose tombstone a later piece lacks.
+//! They are of one history and have no gap, and no piece has a value whose tombstone a later piece lacks. Nor has one a record
+//! of a transaction whose marker a salvage has lost.
 
 use protocol::batch::Sample;
 use protocol::extract::{Extract, Position};
@@ -36,17 +37,21 @@ pub(crate) fn restart(copy: &pb::Copy, log: &Extract) -> Option<Restart> {
     // Without an epoch the copy is empty. It then follows the log start in either direction.
     let is_overtaken = stored.offset < log.log_start || (stored.epoch.is_none() && stored.offset != log.log_start);
     let lacked = [(0, stored), (1, horizon)].into_iter().filter(|(check, position)| !has(*check, *position));
+    // A salvaged log knows nothing of a transaction that lay in a hole, and a copy does not know which are open at its end or that of
+    // its index. The producer's next marker would commit them. The reverse holds if a replica that has missed the salvage is elected.
+    let may_lack_marker = log.salvaged_in != copy.salvaged_in && !copy.has_no_transactions;
     let cause = if is_overtaken {
         RestartCause::Overtaken
     } else if let Some(furthest) = lacked.map(|(_, position)| position.offset).max() {
         // A log cannot be sure of what was before its start, so a difference there does not prove that it has gone back.
         if furthest <= log.log_start { RestartCause::Overtaken } else { RestartCause::Diverged }
-    } else if !shows_deletions(copy.forgotten, log, stored.offset) {
+    } else if may_lack_marker || !shows_deletions(copy.forgotten, log, stored.offset) {
         RestartCause::Forgotten
     } else {
         return None;
     };
     let keeps_index = copy.index.is_some()
+        && !may_lack_marker
         && has(2, sealed)
         && log.log_start <= sealed.offset
         && horizon.offset <= sealed.offset
@@ -105,7 +110,7 @@ pub(crate) fn restarted(copy: &pb::Copy, restart: &Restart) -> pb::Copy {
 /// A copy that has nothing yet, and begins at this offset.
 pub(crate) fn empty(first: u64) -> pb::Copy {
     let here = Some(pb::Position { offset: first, epoch: None });
-    pb::Copy { first, stored: here, sealed: here, ..pb::Copy::default() }
+    pb::Copy { first, stored: here, sealed: here, has_no_transactions: true, ..pb::Copy::default() }
 }
 
 /// The later of two horizons.

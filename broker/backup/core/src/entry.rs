@@ -246,7 +246,7 @@ impl Entry {
         let is_compacted = self.was_compacted || self.copy.rewritten.is_some();
         self.log_deduplicated = report.deduplicated.max(if is_compacted { report.forgotten } else { 0 });
         (self.log_bytes, self.is_created_again) = (report.log_bytes, false);
-        (self.compared, self.predates_recovery) = (None, false);
+        (self.compared, self.predates_recovery, self.copy.salvaged_in) = (None, false, report.salvaged_in);
         let Some(last) = report.places.last() else {
             return if was_current { Taken::Nothing } else { Taken::Progress };
         };
@@ -256,6 +256,7 @@ impl Entry {
         self.copy.unanchored = self.copy.unanchored.into_iter().chain(report.digest).reduce(digest::joined);
         self.anchoring = self.anchoring.zip(report.digest).map(|(so_far, next)| digest::joined(so_far, next));
         add_prefixes(&mut self.copy.producer_prefixes, report.producer_prefixes);
+        self.copy.has_no_transactions &= report.has_no_transactions;
         self.copy.horizon = later(self.copy.horizon, report.horizon);
         self.copy.tail_bytes += report.places.iter().map(|place| u64::from(place.length)).sum::<u64>();
         if report.has_own_packs {

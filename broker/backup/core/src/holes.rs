@@ -1,9 +1,7 @@
 //! Finds the holes that a salvage has left in a log. It only reads.
 //!
-//! A salvaged log knows nothing of a transaction that lay wholly in a hole. If a copy has its records from before the salvage and takes
-//! the rest of the hole from the log, it lacks the marker, and the producer's next one commits records that may have been aborted.
-//! So a copy has each hole either as it was uploaded, or as the log has it now. A log with several holes counts as having forgotten
-//! markers up to the last, so no copy goes on between them.
+//! A copy without transactions goes on after a salvage, and may be the only one that has the lost records. A seal must not replace
+//! those with what the log has now.
 
 use bytes::Bytes;
 use protocol::batch::{self, Header};
@@ -18,17 +16,12 @@ fn headers(batches: &Bytes) -> impl Iterator<Item = Header> {
 }
 
 /// Whether a producer has written this batch. A hole has only empty batches and markers.
-pub(crate) fn has_data(header: &Header) -> bool {
+fn has_data(header: &Header) -> bool {
     header.record_count > 0 && !header.attributes.is_control()
 }
 
-/// Whether a hole may cover both this offset and the next, if a read from there begins with this batch.
-pub(crate) fn may_go_on(offset: u64, first: &Header) -> bool {
-    first.base_offset > offset || (first.record_count == 0 && !first.ends_hole())
-}
-
 /// Whether a hole ends before the first data from this offset on. Nothing of that goes to the store, so the throttle does not apply.
-pub(crate) async fn is_ahead(leader: Leader<'_>, at: TopicPartition, mut from: u64) -> Result<bool, ApiError> {
+async fn is_ahead(leader: Leader<'_>, at: TopicPartition, mut from: u64) -> Result<bool, ApiError> {
     // The first batch is usually enough. The rest of a hole has one marker for each open transaction, and fits into one read.
     for max_bytes in [1, leader.tuning.read_bytes] {
         let request = ExtractRequest { at, from, upto: u64::MAX, max_bytes, checks: Vec::new(), with_aborted: false };

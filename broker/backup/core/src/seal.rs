@@ -113,7 +113,7 @@ impl<'a> Order<'a> {
         run.finish(end, aborted, earlier).await.map(Some)
     }
 
-    /// Seals the tail as the store has it, with the records and markers that the log has lost. None if some of it cannot be read.
+    /// Seals the tail as the store has it, with the records that the log has lost. None if some of it cannot be read.
     async fn seal_stored_tail(&self) -> Result<Option<Sealed>, ApiError> {
         let (start, base, end) = (self.start(), tail_base(&self.copy), stored_offset(&self.copy));
         let earlier = self.stretches(start < base).await?;

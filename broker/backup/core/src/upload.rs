@@ -19,9 +19,7 @@ use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::cluster::ClusterImage;
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archive::v1 as pb;
-use protocol::rpc::pb::archivist::v1::{
-    PartitionUpload, PartitionUploaded, Restart, RestartCause, Rewound, Upload, Uploaded,
-};
+use protocol::rpc::pb::archivist::v1::{PartitionUpload, PartitionUploaded, Rewound, Upload, Uploaded};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -33,7 +31,6 @@ use crate::continuation::{
     restarted, shows_deletions,
 };
 use crate::digest::{self, Comparison};
-use crate::holes;
 use crate::leader::Leader;
 use crate::limits::{ERRORS_EXPLAINED_MAX, PACKS_IN_MEMORY, PLACES_MAX, READ_PARTITIONS_MAX, SPREAD_READ_BYTES};
 use crate::pace::Pace;
@@ -62,7 +59,6 @@ pub async fn upload(leader: Leader<'_>, request: Upload) -> Uploaded {
         report.digest = digests.get(digests.partition_point(|digest| digest.end < place.end)).copied();
         report.places.push(place);
     }
-    restart_in_holes(leader, &mut parts).await;
     let mut partitions: Vec<_> = parts.into_iter().filter(Part::has_news).map(|part| part.report).collect();
     for error in partitions.iter_mut().filter_map(|report| report.error.as_mut()).skip(ERRORS_EXPLAINED_MAX) {
         *error = ApiError::new(ErrorCode::from_wire(error.code), "").into();
@@ -120,19 +116,6 @@ async fn go_back_to_proven(leader: Leader<'_>, parts: &mut [Part], deadline: Mil
     }
 }
 
-/// Withdraws the uploads that would continue a copy from inside a [hole](holes).
-async fn restart_in_holes(leader: Leader<'_>, parts: &mut [Part]) {
-    let mut doubtful = Vec::new();
-    for part in parts {
-        if let Some(restart) = part.restart_if_in_hole() {
-            doubtful.push(part.look_for_hole(leader, restart));
-        }
-    }
-    while !doubtful.is_empty() {
-        join_all(doubtful.split_off(doubtful.len().saturating_sub(CALLS_IN_FLIGHT))).await;
-    }
-}
-
 /// One partition of the order.
 struct Part {
     at: TopicPartition,
@@ -143,10 +126,6 @@ struct Part {
     checked: Option<Extract>,
     /// In any other leader epoch, the first read is of the copy's last batch.
     compared_in: Option<u32>,
-    /// That read has shown a gap, which may go on.
-    ends_in_gap: bool,
-    /// The header of the first batch that was read after the copy's end.
-    first: Option<batch::Header>,
     rewound: Option<Rewound>,
     comparison: Option<Comparison>,
     /// It differs from the log, and a later order has to find out how much of it stays.
@@ -170,15 +149,13 @@ impl Part {
         let copy = copy?;
         let read_to = copy.stored?.offset;
         let comparison = copy.unanchored.zip(compared).map(|(copy, log)| Comparison { copy, log });
-        let report = PartitionUploaded { topic_id: id, partition, ..Default::default() };
+        let report = PartitionUploaded { topic_id: id, partition, has_no_transactions: true, ..Default::default() };
         Some(Self {
             at,
             upto,
             copy,
             checked: None,
             compared_in,
-            ends_in_gap: false,
-            first: None,
             rewound,
             comparison,
             is_postponed: false,
@@ -200,33 +177,6 @@ impl Part {
             go_back(&mut self.copy, seal);
         }
         (self.is_postponed, self.report.earlier_seal) = (false, found);
-    }
-
-    /// How the copy has to begin again if it ends inside a hole. None if what was read rules that out.
-    fn restart_if_in_hole(&self) -> Option<Restart> {
-        let Extract { log_start, high_watermark, forgotten, .. } = *self.checked.as_ref()?;
-        let end = self.copy.stored.filter(|stored| stored.epoch.is_some())?.offset;
-        // A tail that has begun again follows a batch that nobody has compared.
-        let is_uncompared = self.compared_in.is_none() || end == archive::tail_base(&self.copy);
-        let is_doubtful = self.ends_in_gap || (is_uncompared && self.copy.fingerprint.is_none());
-        let is_continued = log_start < end && end < high_watermark;
-        let lacks_data = self.first.is_none_or(|first| !holes::has_data(&first));
-        let cause = self.report.restart.map_or(RestartCause::Forgotten.into(), |restart| restart.cause);
-        (is_doubtful && is_continued && lacks_data).then_some(Restart {
-            cause,
-            keeps_index: false,
-            log_start,
-            forgotten,
-        })
-    }
-
-    async fn look_for_hole(&mut self, leader: Leader<'_>, restart: Restart) {
-        match holes::is_ahead(leader, self.at, archive::stored_offset(&self.copy)).await {
-            Ok(false) => return,
-            Ok(true) => self.report.restart = Some(restart),
-            Err(error) => self.report.error = Some(error.into()),
-        }
-        self.report.places.clear();
     }
 
     fn has_news(&self) -> bool {
@@ -267,10 +217,9 @@ impl Part {
         if let Some(offset) = sample_at {
             match Sample::of(&mem::take(&mut log.batches)) {
                 Some(batch) if has_other_batch(&self.copy, &batch) => log.agrees.fill(false),
-                Some(batch) => self.ends_in_gap = holes::may_go_on(offset, &batch.header),
                 // Other partitions have used up the room.
                 None if (log.log_start..log.high_watermark).contains(&offset) => return Ok(false),
-                None => {}
+                _ => {}
             }
         } else if self.compared_in.take_if(|epoch| *epoch != log.leader_epoch.0).is_some() && self.sample_at().is_some()
         {
@@ -293,7 +242,7 @@ impl Part {
             (report.leader_epoch, report.rewinds, report.log_bytes) = (log.leader_epoch.0, log.rewinds, log.log_bytes);
             // No rewrite can reach an offset beyond the log's end, so one would always be due.
             report.forgotten = log.forgotten.min(log.high_watermark);
-            (report.deduplicated, report.compared) = (log.deduplicated, None);
+            (report.deduplicated, report.salvaged_in, report.compared) = (log.deduplicated, log.salvaged_in, None);
             report.restart = match self.comparison.filter(Comparison::differs) {
                 Some(comparison) => restart_unanchored(&self.copy, &log, comparison),
                 None => restart(&self.copy, &log),
@@ -310,12 +259,11 @@ impl Part {
         if has_batches {
             let last = last_of(&batches)?;
             let end = last.header.next_offset();
-            (self.first, self.fingerprint) = (self.first.or(batch::Header::parse(&batches).ok()), last.fingerprint);
-            let headers = batch::batches(&batches).filter_map(|one| batch::Header::parse(&one.ok()?).ok());
-            add_prefixes(
-                &mut self.report.producer_prefixes,
-                headers.filter_map(|header| ClusterImage::prefix_of(header.producer_id)),
-            );
+            self.fingerprint = last.fingerprint;
+            for header in batch::batches(&batches).filter_map(|one| batch::Header::parse(&one.ok()?).ok()) {
+                add_prefixes(&mut self.report.producer_prefixes, ClusterImage::prefix_of(header.producer_id));
+                self.report.has_no_transactions &= !header.attributes.is_transactional();
+            }
             let so_far = self.digests.last().copied().unwrap_or(digest::empty(self.read_to));
             self.digests.push(digest::extended(so_far, &batches));
             self.held.push((self.read_to, batches));

@@ -71,6 +71,7 @@ impl Partition {
             last_stable: self.replica.last_stable_offset(),
             log_bytes: self.log.size_bytes(),
             forgotten: self.log.forgotten(),
+            salvaged_in: self.replica.basis().salvaged_in,
             deduplicated: self.log.deduplicated(),
             compacted: if lacks_offsets(&batches, from) { end } else { Position::default() },
             agrees: agrees.collect::<Result<_, _>>()?,

@@ -1,10 +1,18 @@
-//! A copy never has one part of a salvaged hole as it was uploaded, and the rest as the log has it now.
+//! After a salvage, a copy with transactions begins again, and any other keeps the records that the log has lost.
 
 use archive::{Moment, tail_base};
+use bytes::Bytes;
+use protocol::batch::{self, BatchBuilder, Compression, Header};
+use protocol::extract::Extract;
+use protocol::ids::LeaderEpoch;
 use protocol::metadata::record::ConfigResource;
+use protocol::rpc::pb::archive::v1 as pb;
+use protocol::rpc::pb::archivist::v1::PartitionUploaded;
 use std::ops::Range;
 
-use super::world::{INTERVAL_MS, Running, SMALL, World};
+use super::world::{INTERVAL_MS, Running, SMALL, World, at};
+use crate::continuation::restart;
+use crate::entry::Entry;
 use crate::limits::REWRITE_SEAL_PERIODS;
 
 const SEAL_MS: u64 = 8 * INTERVAL_MS;
@@ -27,8 +35,55 @@ fn upload(world: &mut World, running: &mut Running, records: usize) {
 }
 
 fn salvage(world: &mut World, lost: Range<u64>) {
-    world.log(0).lost = lost;
     world.elect(0, true);
+    let log = world.log(0);
+    (log.lost, log.salvaged_in) = (lost, log.leader_epoch);
+}
+
+/// A batch of the one transactional producer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Record,
+    Abort,
+    Commit,
+}
+
+fn transact(world: &mut World, steps: &[Step]) {
+    for step in steps {
+        let (mut builder, key) = (BatchBuilder::new(Compression::None), [0, 0, 0, u8::from(*step == Step::Commit)]);
+        builder.set_producer(7, 0, 0);
+        builder.push(1, Some(key.as_slice()), Some([0_u8; 6].as_slice()), &[]).unwrap();
+        let (mut bytes, log) = (builder.build().unwrap(), world.log(0));
+        let offset = log.end();
+        batch::set_transactional(&mut bytes, *step != Step::Record);
+        batch::stamp(&mut bytes, offset, log.leader_epoch);
+        log.written.insert(offset, bytes);
+        world.produce(0, 1);
+    }
+}
+
+/// The batches in a restore of the newest cut.
+fn restored(world: &World) -> Vec<u8> {
+    world.restored(Moment::Cut(world.newest_cut())).remove(&at(0)).unwrap()
+}
+
+/// The offsets of that producer's records which `read_committed` shows after such a restore.
+fn committed(world: &World) -> Vec<u64> {
+    let (all, mut open, mut shown) = (Bytes::from(restored(world)), Vec::new(), Vec::new());
+    for one in batch::batches(&all).map(Result::unwrap) {
+        let header = Header::parse(&one).unwrap();
+        if header.attributes.is_control() {
+            let mut is_abort = false;
+            batch::keys(&one, |record| is_abort = record.key.is_some_and(|key| *key == [0; 4])).unwrap();
+            let ended = std::mem::take(&mut open);
+            if !is_abort {
+                shown.extend(ended);
+            }
+        } else if header.attributes.is_transactional() {
+            open.push(header.base_offset);
+        }
+    }
+    shown
 }
 
 #[test]
@@ -62,37 +117,81 @@ fn a_salvaged_log_replaces_the_whole_copy_if_the_tail_cannot_be_read() {
 }
 
 #[test]
-fn a_copy_begins_again_only_if_it_ends_inside_a_hole() {
-    for (lost, is_inside) in [(45..55, true), (45..50, false), (50..55, false)] {
+fn a_transaction_in_a_hole_whose_marker_was_beyond_the_salvaged_end_is_not_restored_as_committed() {
+    // The copy ends between the hole and the log's end, or it has the marker and only its index ends there.
+    for (has_marker, is_salvaged_twice) in [(false, false), (false, true), (true, false)] {
         let (mut world, mut running) = sealed();
-        upload(&mut world, &mut running, 10);
-        let generation = world.copy(0).generation;
+        transact(&mut world, &[Step::Record]);
+        world.produce(0, 9);
+        world.run(&mut running, 2 * SEAL_MS);
+        assert_eq!(tail_base(&world.copy(0)), 50);
         world.produce(0, 10);
-        salvage(&mut world, lost.clone());
-        world.run(&mut running, 3 * INTERVAL_MS);
-        assert_eq!(world.copy(0).generation != generation, is_inside, "{lost:?}");
-        if is_inside {
-            world.assert_backed_up();
+        transact(&mut world, &[Step::Abort]);
+        if has_marker {
+            world.run(&mut running, 2 * INTERVAL_MS);
         }
+        world.log(0).epochs.truncate(60);
+        salvage(&mut world, 38..45);
+        if has_marker {
+            world.run(&mut running, 2 * INTERVAL_MS);
+        }
+        transact(&mut world, &[Step::Record, Step::Commit]);
+        if is_salvaged_twice {
+            salvage(&mut world, 38..46);
+        }
+        world.run(&mut running, 3 * INTERVAL_MS);
+        assert_eq!(committed(&world), [60], "has the marker: {has_marker}, twice: {is_salvaged_twice}");
+        world.assert_backed_up();
     }
 }
 
 #[test]
-fn a_copy_that_ends_between_two_holes_begins_again_and_one_that_has_passed_them_keeps_its_records() {
-    for (last_hole_end, is_between) in [(58, true), (48, false)] {
+fn a_copy_with_transactions_begins_again_once_for_each_salvage_and_for_no_other_election() {
+    let (mut world, mut running) = sealed();
+    transact(&mut world, &[Step::Record, Step::Commit]);
+    world.run(&mut running, 2 * INTERVAL_MS);
+    for is_salvage in [false, true, false, true] {
+        let generation = world.copy(0).generation;
+        if is_salvage {
+            salvage(&mut world, 10..15);
+        } else {
+            world.elect(0, true);
+        }
+        world.produce(0, 1);
+        world.run(&mut running, 3 * INTERVAL_MS);
+        assert_eq!(world.copy(0).generation != generation, is_salvage);
+        world.assert_backed_up();
+    }
+}
+
+#[test]
+fn a_copy_without_transactions_keeps_the_lost_records_even_if_it_ends_inside_a_hole() {
+    for lost in [38..45, 45..55] {
         let (mut world, mut running) = sealed();
         upload(&mut world, &mut running, 10);
-        let generation = world.copy(0).generation;
+        let (generation, before) = (world.copy(0).generation, world.records().remove(&at(0)).unwrap());
         world.produce(0, 10);
-        let before = world.records();
-        world.log(0).forgotten = last_hole_end;
-        salvage(&mut world, 42..45);
+        salvage(&mut world, lost.clone());
         world.run(&mut running, 3 * INTERVAL_MS);
-        assert_eq!(world.copy(0).generation != generation, is_between);
+        // The salvage has no bearing on later transactions.
+        transact(&mut world, &[Step::Record, Step::Commit]);
+        world.run(&mut running, 2 * INTERVAL_MS);
+        world.produce(0, 1);
         world.run(&mut running, 2 * SEAL_MS);
-        let expected = if is_between { world.records() } else { before };
-        assert!(world.restored(Moment::Cut(world.newest_cut())) == expected, "{last_hole_end}");
+        assert_eq!((world.copy(0).generation, committed(&world)), (generation, vec![60]), "{lost:?}");
+        assert!(restored(&world).starts_with(&before), "{lost:?}");
     }
+}
+
+#[test]
+fn what_a_leader_of_release_0_3_has_uploaded_may_have_transactions() {
+    let (world, mut entry) = (World::new(1, SMALL), Entry::new(0, 0, 0));
+    let salvaged = Extract { salvaged_in: 1, agrees: vec![true; 3], ..Extract::default() };
+    assert!(restart(&entry.copy, &salvaged).is_none());
+    let places = vec![pb::Place { end: 1, ..pb::Place::default() }];
+    let (mark, report) = (entry.mark(), PartitionUploaded { places, ..PartitionUploaded::default() });
+    entry.take(mark, report, world.image.topics.partition(at(0)).unwrap(), LeaderEpoch(0));
+    assert!(restart(&entry.copy, &salvaged).is_some());
 }
 
 #[test]
@@ -103,14 +202,4 @@ fn a_salvage_does_not_cause_a_rewrite_of_a_topic_that_was_never_compacted() {
     salvage(&mut world, 25..30);
     world.run(&mut running, 2 * REWRITE_SEAL_PERIODS * SEAL_MS);
     assert!(world.restored(Moment::Cut(world.newest_cut())) == before);
-}
-
-#[test]
-fn a_tail_does_not_begin_again_inside_a_hole() {
-    let (mut world, mut running) = sealed();
-    upload(&mut world, &mut running, 10);
-    world.log(0).epochs.truncate(48);
-    salvage(&mut world, 38..45);
-    world.run(&mut running, 3 * INTERVAL_MS);
-    world.assert_backed_up();
 }

@@ -60,6 +60,9 @@ pub(super) struct Log {
     pub(super) rewinds: u32,
     /// The offsets of a hole that a salvage has left.
     pub(super) lost: std::ops::Range<u64>,
+    pub(super) salvaged_in: u32,
+    /// Batches that take the place of the usual ones, by their offsets.
+    pub(super) written: BTreeMap<u64, Vec<u8>>,
     /// A batch that takes the place of the first ones.
     pub(super) head: Vec<u8>,
 }
@@ -78,7 +81,7 @@ impl Log {
             }
             return gap;
         }
-        let mut bytes = batch(offset, 1, epoch);
+        let mut bytes = self.written.get(&offset).cloned().unwrap_or_else(|| batch(offset, 1, epoch));
         if self.others.contains(&offset) {
             protocol::batch::set_producer(&mut bytes, 7, 0, 0);
         }
@@ -126,6 +129,7 @@ impl Logs for AllLogs {
                 last_stable: log.open_from.unwrap_or(log.end()),
                 log_bytes: 80 * (log.end() - log.start),
                 forgotten: log.forgotten,
+                salvaged_in: log.salvaged_in,
                 deduplicated: log.deduplicated,
                 agrees: request.checks.iter().map(|position| log.has(*position)).collect(),
                 batches: batches.into(),
