@@ -85,9 +85,9 @@ pub(crate) fn shows_deletions(forgotten: u64, log: &Extract, offset: u64) -> boo
     log.forgotten.max(offset) == forgotten.max(offset)
 }
 
-/// Whether two answers are from one leadership, within which no committed record is lost.
+/// Whether two answers are from one leadership, within which no committed record is lost, and no hole has taken the place of any.
 pub(crate) fn is_same_log(first: &Extract, later: &Extract) -> bool {
-    (first.leader_epoch, first.rewinds) == (later.leader_epoch, later.rewinds)
+    (first.leader_epoch, first.rewinds, first.salvaged_in) == (later.leader_epoch, later.rewinds, later.salvaged_in)
 }
 
 /// The copy after a restart, without its generation.

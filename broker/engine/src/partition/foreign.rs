@@ -82,6 +82,9 @@ impl Partition {
             return self.answer(id, ProduceOutcome::Refused(ErrorCode::CorruptMessage), now, out);
         };
         let (before, end) = (self.log.end_offset(), spans.last().map(|last| last.end));
+        if infos.iter().any(|info| info.header.ends_hole()) {
+            self.replica.will_copy_hole();
+        }
         self.writing.exempt(id);
         let foreign = ForeignBatches { id, deadline, leader_epoch, from, batches: spans };
         self.log.expect_times(times);

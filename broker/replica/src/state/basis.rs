@@ -11,10 +11,10 @@
 //! Durability comes first: members leave the ISR for this one at a time, and only while all others are in it. One that has lost its basis
 //! serves no consumer meanwhile.
 
-use super::Replica;
 use super::leader::Leadership;
 use super::own::Own;
 use super::own_log::OwnLog;
+use super::{Replica, Role};
 use crate::effect::Effect;
 use crate::input::{FollowerLog, Pushed};
 use log::Basis;
@@ -53,6 +53,8 @@ impl OwnLog {
         if is_obsolete || (theirs.edition == ours.edition && theirs.end > ours.end.max(self.end)) {
             self.basis = theirs;
         }
+        // A mirror raises it without beginning an edition.
+        self.basis.salvaged_in = self.basis.salvaged_in.max(theirs.salvaged_in);
     }
 
     /// Whether a follower's log, which is a prefix of this one, may have other values for some keys even once it has caught up.
@@ -76,6 +78,17 @@ impl Replica {
     /// Whether this log may lack records that the leader of this epoch had, although its epochs agree and even if it is a mirror's.
     pub fn may_be_salvaged_since(&self, epoch: LeaderEpoch) -> bool {
         epoch.0 < self.own.log.basis.edition && self.view().is_some_and(|view| Some(epoch) < view.unclean.epoch)
+    }
+
+    /// This leader is about to copy the end of a hole from another cluster. If an election here has lost records, earlier leaders may have
+    /// had those of the hole, and a backup may still have them.
+    pub fn will_copy_hole(&mut self) {
+        if let Role::Leader(leadership) = &self.role
+            && let Some(epoch) = leadership.view.unclean.epoch
+        {
+            let basis = &mut self.own.log.basis;
+            basis.salvaged_in = basis.salvaged_in.max(epoch.0);
+        }
     }
 
     /// A compaction up to this offset is about to begin. A lost basis stays, since nothing else shows the loss.

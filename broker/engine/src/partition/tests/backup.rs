@@ -62,6 +62,23 @@ impl Trio {
 }
 
 #[test]
+fn a_mirror_that_copies_a_hole_after_an_unclean_election_counts_as_salvaged_in_all_replicas() {
+    for (is_unclean, salvaged_in) in [(false, 0), (true, SOURCE_EPOCH + LINK_EPOCH_GAP)] {
+        let mut trio = Trio::mirror();
+        trio.commit(|view| view.unclean.epoch = is_unclean.then_some(view.leader_epoch));
+        trio.settle();
+        let stored = |trio: &mut Trio| [1, 2, 3].map(|id| trio.with(id, |p, _, _| p.log.basis().salvaged_in));
+        assert!(matches!(trio.copy(&[plain(0, 1, 10)]), Some(Ok(_))));
+        assert_eq!(stored(&mut trio), [0; 3]);
+        let mut end = protocol::batch::gap(1, 2, SOURCE_EPOCH);
+        protocol::batch::set_producer(&mut end, -1, -1, Header::END_OF_HOLE);
+        assert!(matches!(trio.copy(&[end]), Some(Ok(_))));
+        assert_eq!(stored(&mut trio), [salvaged_in; 3]);
+        assert_eq!(trio.extract(1, &request(0, 2)).expect("it leads").salvaged_in, salvaged_in);
+    }
+}
+
+#[test]
 fn only_a_leader_with_a_lease_gives_out_batches_and_only_committed_ones() {
     let mut trio = Trio::new();
     (0..2).for_each(|_| trio.produce(1, "a", 2, Acks::All));
