@@ -4,8 +4,8 @@
 //! may have had an abort marker, and the next marker would then commit them. A mirror or a backup may have those records already,
 //! so the hole gets an abort marker for them. That cannot cover a transaction of which nothing is left, or more than fit. So the last batch
 //! of each hole [says so](Header::ends_hole), and a mirror does not pass it with a transaction from before the salvage.
-//! A backup does not know its open transactions. One can begin in a hole and end in another, so a log with several holes counts as
-//! having [forgotten](Salvage::forgotten) markers, and a backup that has not passed them all begins again.
+//! The marker may also have been beyond the new log's end, which no batch shows. So the log's leaders tell mirrors and backups
+//! [when it was elected](Basis::salvaged_in).
 
 mod reader;
 
@@ -28,13 +28,6 @@ use reader::{Intact, Reached, Reader, read_header};
 /// No log has this basis. So a replica with it copies anew as a follower, and makes all others copy from it as a leader.
 const UNIQUE_BASIS: Basis = Basis { end: u64::MAX, epoch: 0, edition: 0, salvaged_in: 0 };
 
-impl Basis {
-    /// True for a salvaged log and for every replica that has copied it, since it begins an edition when it is elected.
-    pub(crate) fn may_be_salvaged(self) -> bool {
-        self.end == UNIQUE_BASIS.end || self.edition > 0
-    }
-}
-
 /// What is left of a damaged log.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Salvage {
@@ -48,9 +41,6 @@ pub struct Salvage {
     pub aborts: Vec<Abort>,
     /// Offsets among `undecided` whose hole has no room for their marker.
     pub unmarked: Vec<Range<u64>>,
-    /// Markers may be lost below this offset, see [`Log::forgotten`]. 0 unless the log has several holes, or some offsets are `unmarked`.
-    /// A copy that is under way notices only a change, so it is above that of the damaged log, even if that takes it beyond the end.
-    pub forgotten: u64,
     /// The new log has a hole, or may have one from an earlier salvage. Its leaders then tell mirrors and backups of its election.
     pub may_have_holes: bool,
     /// Offsets of transactions that stay open, although their marker may have been in a hole.
@@ -196,22 +186,18 @@ impl Transactions {
         }
     }
 
-    /// Completes the report after the last batch. `forgotten` and `had_holes` are about the damaged log.
-    fn report(mut self, found: &mut Salvage, forgotten: u64, had_holes: bool) {
+    /// Completes the report after the last batch. `had_holes`: an earlier salvage may have left some in the damaged log.
+    fn report(mut self, found: &mut Salvage, had_holes: bool) {
         let open = self.open.into_values().filter(|(holes, ..)| *holes < found.lost.len());
         found.open = open.flat_map(|(_, _, offsets)| offsets).collect();
         self.aborts.sort_by_key(|abort| abort.offset);
         (found.undecided, found.unmarked, found.aborts) = (joined(self.undecided), joined(self.unmarked), self.aborts);
         let has_several = found.lost.len() + usize::from(had_holes) > 1;
         if let Some(last) = found.lost.last().filter(|_| has_several) {
-            // If the log ended before its last hole, a copy could go on from there, and would never meet it.
+            // Otherwise the log could end inside an earlier hole, which is recognised only by its last batch.
             found.offsets.end = found.offsets.end.max(last.end);
         }
-        let last_hole = found.lost.iter().rfind(|hole| hole.end <= found.offsets.end);
-        found.may_have_holes = last_hole.is_some() || had_holes;
-        // This makes a backup that is behind copy the log anew, and so costs it the records that were lost here.
-        let last_hole = last_hole.filter(|_| has_several || !found.unmarked.is_empty());
-        found.forgotten = last_hole.map_or(0, |hole| hole.end.max(forgotten + 1));
+        found.may_have_holes = had_holes || found.lost.iter().any(|hole| hole.end <= found.offsets.end);
     }
 }
 
@@ -314,7 +300,7 @@ impl<'a> DamagedFiles<'a> {
         }
         // The batches cannot tell: the damage may have hit the end of an earlier hole, or the first segments with the state file.
         let had_holes = self.state.as_ref().is_none_or(|state| state.basis.salvaged_in > 0);
-        transactions.report(&mut found, self.state.as_ref().map_or(0, |state| state.forgotten), had_holes);
+        transactions.report(&mut found, had_holes);
         Ok(found)
     }
 
@@ -340,7 +326,7 @@ impl<'a> DamagedFiles<'a> {
         let (state, start) = (self.state.clone().unwrap_or_else(DirState::new), examined.offsets.start);
         // This stores the provenance. A later rewind would lower `forgotten` to the log's end.
         log.rewind(0, state.provenance)?;
-        let forgotten = examined.forgotten.max(state.forgotten.min(examined.offsets.end));
+        let forgotten = state.forgotten.min(examined.offsets.end);
         let begin_at = |log: &mut Log, offset| {
             log.expect_history(&[&state.past[..], &state.epochs[..]].concat());
             log.reset_for_copy(offset, forgotten)

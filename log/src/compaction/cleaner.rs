@@ -7,8 +7,6 @@
 //!   has no older record of any key in the batch. A later compaction may then remove it. The same goes for the marker of a
 //!   transaction, once a compaction has met no batch of that.
 //! * A copied batch that has no room for a later time keeps that of the other log. This log's time then goes into its state.
-//! * A salvage can raise what a log has forgotten above values and their tombstones, and a copy notices only a change of that offset.
-//!   So in such a log, tombstones and markers go only when one at that offset could, and count as that one.
 //! * Records of aborted transactions go.
 //! * A batch whose records cannot be read stays as it is. It may have any key, so tombstones behind it stay as well.
 //!   The time of those that were copied with a horizon starts once it is gone, and goes into the state too.
@@ -111,8 +109,6 @@ pub(super) struct Cleaner {
     markers: Vec<u64>,
     /// Offset after the last tombstone or marker that was removed.
     forgotten: u64,
-    /// Removing any of them counts as forgetting all below this offset.
-    least_forgotten: u64,
     /// Offset of the first batch that could not be read, or not be written again.
     unreadable: Option<u64>,
     /// Only those that have not passed.
@@ -125,7 +121,6 @@ impl Cleaner {
         rules: CompactionRules,
         from: u64,
         upto: u64,
-        least_forgotten: u64,
         max_batch_bytes: usize,
         mut later_horizons: LaterHorizons,
     ) -> Cleaner {
@@ -141,7 +136,6 @@ impl Cleaner {
             seen: FilterState::default(),
             markers: Vec::new(),
             forgotten: 0,
-            least_forgotten,
             unreadable: None,
             later_horizons,
         }
@@ -340,14 +334,12 @@ impl Cleaner {
         let is_due = header.attributes.has_delete_horizon()
             && header.base_timestamp <= self.rules.now_ms
             && !self.later_horizons.covers(header.base_offset);
-        // A copy that begins after the removal must get no value whose tombstone can go without another change of the offset.
-        let may_forget = self.least_forgotten <= self.from.min(self.rules.replicated);
-        is_due && may_forget && header.last_offset() < self.rules.replicated && !self.seen.unknown_keys
+        is_due && header.last_offset() < self.rules.replicated && !self.seen.unknown_keys
     }
 
     /// All tombstones and markers removed so far were below this offset.
     pub(super) fn forgotten(&self) -> u64 {
-        if self.forgotten == 0 { 0 } else { self.forgotten.max(self.least_forgotten) }
+        self.forgotten
     }
 
     /// The horizons that the next compaction cannot find in the batches.

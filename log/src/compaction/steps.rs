@@ -122,12 +122,11 @@ impl Compaction {
         config: LogConfig,
         sources: VecDeque<Source>,
         (from, upto): (u64, u64),
-        least_forgotten: u64,
         rules: CompactionRules,
         only: Arc<()>,
     ) -> Compaction {
         let later_horizons = shared.lock().state.later_horizons.clone();
-        let cleaner = Cleaner::new(rules, from, upto, least_forgotten, config.max_batch_bytes, later_horizons);
+        let cleaner = Cleaner::new(rules, from, upto, config.max_batch_bytes, later_horizons);
         // The keys below `from` were compared with each other before.
         let number = sources.iter().take_while(|source| source.mark.next <= from).count();
         let phase = Phase::Keys(SourcePosition { number, reader: None });

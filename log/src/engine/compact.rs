@@ -87,9 +87,7 @@ impl Log {
         let upto = sources.back().map_or(from, |last| last.mark.next.min(upto));
         let log = (self.shared.clone(), self.generation);
         let only = self.compactions.clone();
-        // In any other log, the values that tombstones below `forgotten` have deleted were gone before it got that high.
-        let least_forgotten = if self.basis.may_be_salvaged() { self.forgotten + 1 } else { 0 };
-        Ok(Some(Compaction::new(log, self.config.clone(), sources, (from, upto), least_forgotten, rules, only)))
+        Ok(Some(Compaction::new(log, self.config.clone(), sources, (from, upto), rules, only)))
     }
 
     /// Swaps in the segment that a compaction has finished. Syncs nothing; the compaction's next step makes the swap

@@ -9,7 +9,7 @@ use log::retention::Arrival;
 use log::salvage::{DamagedFiles, Salvage};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
-use log::{Basis, CompactionRules, Log, LogConfig, Provenance, Verify};
+use log::{Log, LogConfig, Provenance, Verify};
 use protocol::batch::{BatchBuilder, Compression, Header, keys, set_transactional, stamp};
 
 use crate::common::{batch, disk, log_dir, open, read_all, tiny};
@@ -240,23 +240,21 @@ fn aborts(batches: &[Vec<u8>]) -> Vec<(u64, i64)> {
 fn a_copy_that_has_left_out_records_gets_their_abort_before_the_next_commit() {
     let steps = [(7, false), (8, false), (7, true), (8, true), (9, false), (7, false), (8, false), (7, true)];
     let (found, kept) = salvaged(&damaged_transactions(&steps, &[2, 3, 4]));
-    assert_eq!((aborts(&kept), found.forgotten), (vec![(3, 8), (4, 7)], 0));
+    assert_eq!(aborts(&kept), [(3, 8), (4, 7)]);
     assert_eq!([found.lost, found.undecided, found.unmarked].concat(), [2..5, 0..2]);
 }
 
 #[test]
-fn a_hole_without_room_for_all_aborts_is_reported_and_counts_as_forgotten() {
+fn a_hole_without_room_for_all_aborts_is_reported() {
     let steps = [(7, false), (8, false), (8, true), (7, true), (8, false), (8, true)];
     let disk = damaged_transactions(&steps, &[2]);
     let (found, kept) = salvaged(&disk);
     assert_eq!(aborts(&kept), [(2, 7)]);
     assert_eq!([found.undecided, found.unmarked].concat(), [0..2, 1..2]);
-    let (log, _) = Log::open(Arc::new(disk), Path::new("/data/new"), tiny()).expect("it is sound");
-    assert_eq!(log.forgotten(), 3);
 }
 
 #[test]
-fn a_transaction_that_lies_wholly_in_two_holes_counts_as_forgotten_also_if_one_ends_the_log() {
+fn the_second_of_two_holes_is_filled_also_if_it_ends_the_log() {
     let steps = [(8, false), (8, true), (7, false), (9, false), (9, true), (7, true), (7, false), (7, true)];
     for end in [8, 6] {
         let disk = damaged_transactions(&steps[..end], &[2, 5]);
@@ -266,14 +264,13 @@ fn a_transaction_that_lies_wholly_in_two_holes_counts_as_forgotten_also_if_one_e
         let (log, _) = Log::open(Arc::new(disk), Path::new("/data/new"), tiny()).expect("it is sound");
         let ends = read_all(&log).into_iter().map(|batch| header(&batch)).filter(Header::ends_hole);
         assert_eq!(ends.map(|end| end.base_offset).collect::<Vec<_>>(), [2, 5]);
-        assert_eq!(log.forgotten(), 6);
     }
 }
 
 #[test]
-fn several_holes_raise_what_is_forgotten_even_if_compaction_had_reached_the_end() {
+fn a_salvage_keeps_the_provenance_and_what_is_forgotten_up_to_the_end() {
     let provenance = Provenance { rewinds: 3, ..Provenance::default() };
-    let cases: [(u64, &[u64], u64); 4] = [(7, &[2, 5], 8), (8, &[2, 5], 9), (8, &[2], 8), (20, &[2], 8)];
+    let cases: [(u64, &[u64], u64); 4] = [(0, &[2, 5], 0), (7, &[2, 5], 7), (8, &[2], 8), (20, &[2], 8)];
     for (before, lost, after) in cases {
         let disk = disk();
         let (mut log, _) = open(&disk, LogConfig::default());
@@ -285,64 +282,9 @@ fn several_holes_raise_what_is_forgotten_even_if_compaction_had_reached_the_end(
             disk.flip(&file, SEGMENT_HEADER_BYTES + (offset + 1) * len - 1, 1).expect("it exists");
         }
         let (found, _) = salvaged(&disk);
-        assert_eq!((found.offsets, found.forgotten), (0..8, if lost.len() > 1 { after } else { 0 }));
+        assert_eq!(found.offsets, 0..8);
         let (log, _) = Log::open(Arc::new(disk), Path::new("/data/new"), tiny()).expect("it is sound");
         assert_eq!((log.forgotten(), log.provenance()), (after, provenance));
-    }
-}
-
-/// A value, its tombstone at offset 1, and records of another key up to `end`.
-fn with_deleted_key(end: u64) -> Vec<Vec<u8>> {
-    let mut builder = BatchBuilder::new(Compression::None);
-    builder.push(1_000_010, Some(b"5".as_slice()), None, &[]).expect("small record");
-    let mut tombstone = builder.build().expect("small batch");
-    stamp(&mut tombstone, 1, 1);
-    [batch(0, 1, 1, 20, 5), tombstone].into_iter().chain((2..end).map(|base| batch(base, 1, 1, 20, 7))).collect()
-}
-
-/// Appends a record and compacts. Returns whether the tombstone at offset 1 is left, and what the log has forgotten.
-fn compact_further(log: &mut Log, replicated: u64) -> (bool, u64) {
-    let end = log.end_offset();
-    log.append(end, &batch(end, 1, 1, 20, 7)).expect("append");
-    log.roll().expect("roll");
-    log.sync().expect("sync");
-    compact(log, CompactionRules { replicated, ..eager(1) }).expect("a sound disk");
-    let is_left = read_all(log).iter().map(|batch| header(batch)).any(|it| it.base_offset == 1 && it.record_count > 0);
-    (is_left, log.forgotten())
-}
-
-#[test]
-fn removing_a_tombstone_below_the_last_hole_changes_what_is_forgotten() {
-    let written = with_deleted_key(8);
-    let (disk, files) = stored(&written);
-    for lost in [3, 6] {
-        let end: u64 = written[..=lost].iter().map(|batch| batch.len() as u64).sum();
-        disk.flip(&files[0], SEGMENT_HEADER_BYTES + end - 1, 1).expect("it exists");
-    }
-    assert_eq!(salvaged(&disk).0.forgotten, 7);
-    let reopen = || Log::open(Arc::new(disk.clone()), Path::new("/data/new"), tiny()).expect("it is sound").0;
-    let mut log = reopen();
-    assert_eq!(compact_further(&mut log, u64::MAX), (true, 7));
-    assert_eq!(compact_further(&mut log, 7), (true, 7), "a follower that ends there would have to copy anew");
-    assert_eq!(compact_further(&mut log, 8), (false, 8));
-    assert_eq!(compact_further(&mut log, u64::MAX), (false, 8), "no other one went");
-    drop(log);
-    disk.crash(&mut || false);
-    assert_eq!(reopen().forgotten(), 8);
-}
-
-#[test]
-fn a_copy_of_a_salvaged_log_forgets_more_once_it_is_compacted_that_far_and_an_ordinary_copy_does_not() {
-    let salvaged = [(true, 5), (true, 5), (true, 5), (false, 6)];
-    let ordinary = [(true, 5), (false, 5), (false, 5), (false, 5)];
-    for (edition, expected) in [(1, salvaged), (0, ordinary)] {
-        let (mut log, _) = open(&disk(), tiny());
-        log.reset_for_copy(0, 5).expect("reset");
-        log.store_basis(Basis { end: 3, epoch: 1, edition, salvaged_in: 0 }).expect("a sound disk");
-        with_deleted_key(3).iter().for_each(|batch| log.append(log.end_offset(), batch).expect("append"));
-        for (round, state) in expected.into_iter().enumerate() {
-            assert_eq!(compact_further(&mut log, u64::MAX), state, "edition {edition}, round {round}");
-        }
     }
 }
 

@@ -241,11 +241,7 @@ impl Entry {
         }
         let was_current = self.is_checked && (self.leader_epoch, self.rewinds) == (report.leader_epoch, report.rewinds);
         (self.is_checked, self.leader_epoch, self.rewinds) = (true, report.leader_epoch, report.rewinds);
-        // A replica that has copied a compacted log knows only what that one had forgotten. In any other log that is the work of a
-        // salvage, and a rewrite would only drop the records that the log has lost.
-        let is_compacted = self.was_compacted || self.copy.rewritten.is_some();
-        self.log_deduplicated = report.deduplicated.max(if is_compacted { report.forgotten } else { 0 });
-        (self.log_bytes, self.is_created_again) = (report.log_bytes, false);
+        (self.log_bytes, self.log_deduplicated, self.is_created_again) = (report.log_bytes, report.deduplicated, false);
         (self.compared, self.predates_recovery, self.copy.salvaged_in) = (None, false, report.salvaged_in);
         let Some(last) = report.places.last() else {
             return if was_current { Taken::Nothing } else { Taken::Progress };

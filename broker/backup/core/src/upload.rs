@@ -240,9 +240,10 @@ impl Part {
             }
             let report = &mut self.report;
             (report.leader_epoch, report.rewinds, report.log_bytes) = (log.leader_epoch.0, log.rewinds, log.log_bytes);
-            // No rewrite can reach an offset beyond the log's end, so one would always be due.
-            report.forgotten = log.forgotten.min(log.high_watermark);
-            (report.deduplicated, report.salvaged_in, report.compared) = (log.deduplicated, log.salvaged_in, None);
+            // A replica that has copied a compacted log knows only what that one had forgotten. No rewrite can reach an offset beyond
+            // the log's end, so one would always be due.
+            report.deduplicated = log.deduplicated.max(log.forgotten.min(log.high_watermark));
+            (report.salvaged_in, report.compared) = (log.salvaged_in, None);
             report.restart = match self.comparison.filter(Comparison::differs) {
                 Some(comparison) => restart_unanchored(&self.copy, &log, comparison),
                 None => restart(&self.copy, &log),

@@ -198,7 +198,6 @@ fn what_a_leader_of_release_0_3_has_uploaded_may_have_transactions() {
 fn a_salvage_does_not_cause_a_rewrite_of_a_topic_that_was_never_compacted() {
     let (mut world, mut running) = sealed();
     let before = world.records();
-    world.log(0).forgotten = 30;
     salvage(&mut world, 25..30);
     world.run(&mut running, 2 * REWRITE_SEAL_PERIODS * SEAL_MS);
     assert!(world.restored(Moment::Cut(world.newest_cut())) == before);

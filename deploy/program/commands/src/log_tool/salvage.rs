@@ -91,12 +91,9 @@ fn print(found: &Salvage) {
             abort.offset, abort.producer_id
         );
     }
-    if !found.lost.is_empty() {
-        println!("a mirror that reaches a LOST range with an open transaction may report link-diverged; resync it");
+    if found.may_have_holes || !found.lost.is_empty() {
+        println!("a mirror that is ahead of this log, or has an open transaction, may report link-diverged; resync it");
         println!("a backup may copy this partition again; pin a cut before the election to keep the LOST records");
-        if found.forgotten > 0 {
-            println!("it will if it ends before offset {}", found.forgotten);
-        }
     }
     if let Some(rest) = &found.cut_off {
         println!("offsets {} to {}: CUT OFF, since this mirror's link copies them again", rest.start, rest.end - 1);
@@ -107,10 +104,8 @@ fn print(found: &Salvage) {
         println!("the end of the log is damaged or unfinished: later records may be LOST too");
     }
     if found.may_have_holes {
-        println!("a mirror or a backup that has records which this log has lost may lack their transaction's marker");
-        println!(
-            "if the topic has transactions, have those copy it anew, or they may show ABORTED records as committed"
-        );
+        println!("a mirror that runs release 0.3 or earlier may show ABORTED records as committed");
+        println!("if the topic has transactions, upgrade its mirrors before the election");
     }
     if !found.has_state {
         println!(
