@@ -202,8 +202,12 @@ impl super::Partition {
     /// full disk, a later call tries again.
     pub(super) fn remove_former(&mut self) -> Result<(), LogError> {
         let is_settled = try_settling(&mut self.log, &self.data, self.at)?;
-        if is_settled && (self.replica.is_redundant() || self.is_former_in_the_way()) {
+        let is_needless = self.replica.is_redundant();
+        if is_settled && (is_needless || self.is_former_in_the_way()) {
             match self.keep_former_in_doubt().and_then(|()| self.delete_former()) {
+                Ok(()) if !is_needless => {
+                    tracing::warn!(partition = %self.at, "no room to keep the old log until its copy is in sync: it is given up");
+                }
                 Err(error) if error.shortage().is_some() => {}
                 other => other?,
             }
