@@ -26,19 +26,26 @@ impl Service {
         let judge = || {
             let (now, survey) = (self.context.lease.now(), self.admin.scout.latest());
             let peers = self.context.images.load().brokers.iter().filter(|broker| broker.id != self.me).count();
-            (is_left_behind(now, &survey) || should_try_others(now, &survey, peers, connected)).then_some(now.lease)
+            (is_left_behind(now, &survey) || should_try_others(now, &survey, peers, connected))
+                .then(|| may_return_soon(now, &survey))
         };
         unless_unfenced_soon(judge).await
     }
 }
 
-/// `judge` returns the lease if a client is to be sent away now. A broker that has just learned of its fencing, as after a freeze, is
-/// about to be unfenced. If it closed all its connections meanwhile, clients could think that the whole cluster is down, and librdkafka
-/// can deadlock when it then bootstraps again (<https://github.com/confluentinc/librdkafka/issues/5476>).
-async fn unless_unfenced_soon(judge: impl Fn() -> Option<Lease>) -> bool {
+/// Whether a broker without a lease may be about to get one, as after a freeze: it has either heard of its fencing, or had no time to
+/// ask anybody.
+fn may_return_soon(now: Now, survey: &Survey) -> bool {
+    now.lease == Lease::NONE || survey.at < now.lease.valid_until
+}
+
+/// `judge` returns None if the client can stay, and otherwise whether that may change soon. If brokers closed all their connections at
+/// the end of a freeze, clients could think that the whole cluster is down. librdkafka can deadlock when it then bootstraps again
+/// (<https://github.com/confluentinc/librdkafka/issues/5476>).
+async fn unless_unfenced_soon(judge: impl Fn() -> Option<bool>) -> bool {
     for _ in 0..FENCED_LOOKUP_HELD_MS / FENCED_LOOKUP_CHECK_MS {
         match judge() {
-            Some(lease) if lease == Lease::NONE => sleep(Duration::from_millis(FENCED_LOOKUP_CHECK_MS)).await,
+            Some(true) => sleep(Duration::from_millis(FENCED_LOOKUP_CHECK_MS)).await,
             verdict => return verdict.is_some(),
         }
     }
@@ -108,15 +115,22 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_fenced_broker_holds_a_lookup_until_it_is_unfenced_but_not_for_long() {
-        let outcome = async |lease: Lease, doubt_ms: u64| {
-            let began = tokio::time::Instant::now();
-            let judge = || (began.elapsed() < Duration::from_millis(doubt_ms)).then_some(lease);
+        let outcome = async |lease: Lease, surveyed_at: Millis, doubt_ms: u64| {
+            let (began, survey) = (tokio::time::Instant::now(), Survey { at: surveyed_at, ..Survey::default() });
+            let may_return = may_return_soon(Now { at: 9_000, lease }, &survey);
+            let judge = || (began.elapsed() < Duration::from_millis(doubt_ms)).then_some(may_return);
             (unless_unfenced_soon(judge).await, began.elapsed().as_millis() as u64)
         };
-        assert_eq!(outcome(Lease::NONE, 0).await, (false, 0));
-        assert_eq!(outcome(Lease::NONE, 300).await, (false, 300));
-        assert_eq!(outcome(Lease::NONE, 60_000).await, (true, FENCED_LOOKUP_HELD_MS));
-        assert_eq!(outcome(at(0).lease, 60_000).await, (true, 0), "a broker that is cut off has nothing to wait for");
+        let expired = at(0).lease;
+        assert_eq!(outcome(Lease::NONE, 0, 0).await, (false, 0));
+        assert_eq!(outcome(Lease::NONE, 0, 300).await, (false, 300));
+        assert_eq!(outcome(expired, 0, 300).await, (false, 300), "it has not heard of its fencing yet");
+        assert_eq!(outcome(Lease::NONE, 0, 60_000).await, (true, FENCED_LOOKUP_HELD_MS));
+        assert_eq!(
+            outcome(expired, 8_000, 60_000).await,
+            (true, 0),
+            "a broker that is cut off has nothing to wait for"
+        );
     }
 
     #[test]

@@ -9,7 +9,7 @@ pub const COORDINATOR_UNLEASED_MS: u64 = 5_000;
 /// Age of a connection after which a broker that may be cut off closes it at a lookup, ms. A client that has no other broker needs
 /// much less to connect again, log in and ask.
 pub const DOUBTFUL_LOOKUPS_MS: u64 = 10_000;
-/// How long a fenced broker holds such a lookup first, ms. One that reaches the controllers is unfenced within a few heartbeats.
+/// How long a fenced broker holds such a lookup first, ms. That is fifteen heartbeats at the default round trip.
 pub const FENCED_LOOKUP_HELD_MS: u64 = 1_500;
 /// How often it looks at its lease meanwhile, ms.
 pub const FENCED_LOOKUP_CHECK_MS: u64 = 50;
