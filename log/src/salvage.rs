@@ -152,6 +152,8 @@ struct Transactions {
     undecided: Vec<Range<u64>>,
     aborts: Vec<Abort>,
     unmarked: Vec<Range<u64>>,
+    /// A batch ends an earlier hole. Nothing else shows one that a link or a restore has copied.
+    has_old_hole: bool,
 }
 
 fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
@@ -163,6 +165,7 @@ fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
 
 impl Transactions {
     fn take(&mut self, header: &Header, holes: &[Range<u64>]) {
+        self.has_old_hole |= header.ends_hole();
         if !header.attributes.is_transactional() {
             return;
         }
@@ -188,6 +191,7 @@ impl Transactions {
 
     /// Completes the report after the last batch. `had_holes`: an earlier salvage may have left some in the damaged log.
     fn report(mut self, found: &mut Salvage, had_holes: bool) {
+        let had_holes = had_holes || self.has_old_hole;
         let open = self.open.into_values().filter(|(holes, ..)| *holes < found.lost.len());
         found.open = open.flat_map(|(_, _, offsets)| offsets).collect();
         self.aborts.sort_by_key(|abort| abort.offset);
@@ -298,7 +302,7 @@ impl<'a> DamagedFiles<'a> {
             found.is_end_known = reader.mark.is_some_and(|mark| !mark.finalized) && !reader.has_torn_end;
             reached.offset = end;
         }
-        // The batches cannot tell: the damage may have hit the end of an earlier hole, or the first segments with the state file.
+        // The batches cannot always tell: the damage may have hit the end of an earlier hole, or the first segments with the state file.
         let had_holes = self.state.as_ref().is_none_or(|state| state.basis.salvaged_in > 0);
         transactions.report(&mut found, had_holes);
         Ok(found)

@@ -9,7 +9,7 @@ use log::retention::Arrival;
 use log::salvage::{DamagedFiles, Salvage};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
-use log::{Log, LogConfig, Provenance, Verify};
+use log::{Basis, Log, LogConfig, Provenance, Verify};
 use protocol::batch::{BatchBuilder, Compression, Header, keys, set_transactional, stamp};
 
 use crate::common::{batch, disk, log_dir, open, read_all, tiny};
@@ -327,6 +327,17 @@ fn only_a_salvage_that_leaves_a_hole_is_told_to_copies() {
         let (found, log) = salvaged_to(&damaged_transactions(&steps, &[lost]), &log_dir(), "/data/new");
         assert_eq!((found.may_have_holes, log.basis().salvaged_in), (salvaged_in > 0, salvaged_in), "{found:?}");
     }
+}
+
+#[test]
+fn a_hole_that_a_link_or_a_restore_has_copied_counts_although_the_basis_names_no_salvage() {
+    let steps = [(8, false), (8, true), (7, false), (9, false), (9, true)];
+    let disk = damaged_transactions(&steps, &[2]);
+    let (_, mut log) = salvaged_to(&disk, &log_dir(), "/data/new");
+    log.store_basis(Basis::default()).expect("a sound disk");
+    drop(log);
+    let found = examined(&disk, Path::new("/data/new"));
+    assert!(found.lost.is_empty() && found.may_have_holes, "{found:?}");
 }
 
 #[test]
