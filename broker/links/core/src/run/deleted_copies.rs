@@ -69,12 +69,14 @@ fn released<'a>(cx: &Cx<'a>, shared: &Shared, role: &Role) -> Vec<&'a Topic> {
     let is_over = |since: u64| since.saturating_add(grace_ms) <= now;
     let mut due = kept(cx.image, cx.link, |topic| topic.deleted_ms().is_some_and(is_over));
     let switched = shared.switches.latest.as_ref().map_or(0, |it| it.report.began_ms.saturating_add(it.report.took_ms));
+    // The controller checks a deletion's age again, but not that of the switch.
+    let is_switch_over = switched.saturating_add(grace_ms) <= cx.now.earliest.max(0).unsigned_abs();
     let mut released = match role.mirror().zip(role.catalog()) {
         Some((mirror, catalog)) if cx.link.state.copies() => {
             due.retain(|topic| mirror.following.catalog_terms.selects_topic(&topic.name));
             split(due, catalog).1
         }
-        _ if cx.link.state == LinkState::Owning && is_over(switched) => due,
+        _ if cx.link.state == LinkState::Owning && is_switch_over => due,
         _ => Vec::new(),
     };
     let are_all_noted = witness::are_all_current(cx);
