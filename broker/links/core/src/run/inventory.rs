@@ -77,6 +77,7 @@ pub(super) fn save(cx: &mut Cx, follower: &mut Follower, catalog: &Catalog) {
     for ((id, key), (value, since)) in &follower.waits {
         let known = stored.get(id).and_then(|row| row.waits.iter().find(|old| old.key == *key && old.value == *value));
         let since_wall = known.map_or(cx.now.latest.saturating_sub_unsigned(since.age(cx.now)), |old| old.since_wall);
+        let since_wall = since_wall.min(cx.now.latest);
         topics.entry(*id).or_default().waits.push(ConfigWait {
             key: (*key).to_owned(),
             value: value.clone(),
@@ -172,6 +173,8 @@ pub(super) struct Inheriting {
     compared: Option<BatchNo>,
     /// When the next wait ends, in ms since 1970. Surveys come often enough to notice that.
     next_wall: Option<i64>,
+    /// When the last wait began. If that comes to lie in the future, a clock was ahead, and the wait is dated anew.
+    last_since_wall: Option<i64>,
     /// By topic, key and present value: the new value, or none. A removal stays due if the cluster's value changes before it is done.
     due: BTreeMap<(TopicId, String, String), Option<String>>,
 }
@@ -179,7 +182,8 @@ pub(super) struct Inheriting {
 impl Inheriting {
     pub(super) fn advance(&mut self, cx: &mut Cx, shared: &Shared) {
         let has_waited = self.next_wall.is_some_and(|wall| wall <= cx.now.earliest);
-        if self.compared.replace(cx.image.batch_no) != Some(cx.image.batch_no) || has_waited {
+        let is_misdated = self.last_since_wall > Some(cx.now.latest);
+        if self.compared.replace(cx.image.batch_no) != Some(cx.image.batch_no) || has_waited || is_misdated {
             self.compare(cx, shared);
         }
         if !self.lane.is_ready(cx) {
@@ -201,14 +205,16 @@ impl Inheriting {
         let keeps_waits =
             shared.switches.latest.as_ref().is_some_and(|switch| switch.report.kind() != SwitchKind::Failover);
         let grace_ms = cx.image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
-        self.next_wall = None;
+        (self.next_wall, self.last_since_wall) = (None, None);
         for (id, row) in &mut rows {
             // The former owner's default counts no longer, unless it is this cluster's too.
             row.waits.retain(|wait| {
                 let config = ConfigEntry { key: wait.key.clone(), value: wait.value.clone() };
                 keeps_waits && (!wait.is_inherited || is_cluster_value(cx.image, &config))
             });
-            for wait in &row.waits {
+            for wait in &mut row.waits {
+                wait.since_wall = wait.since_wall.min(cx.now.latest);
+                self.last_since_wall = self.last_since_wall.max(Some(wait.since_wall));
                 let ends = wait.since_wall.saturating_add_unsigned(grace_ms);
                 if ends > cx.now.earliest {
                     self.next_wall = Some(self.next_wall.map_or(ends, |other| other.min(ends)));

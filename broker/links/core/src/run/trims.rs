@@ -158,6 +158,8 @@ impl Starts {
     fn wait(&mut self, cx: &Cx, shared: &Shared, topic: &Topic) -> Vec<(TopicPartition, u64)> {
         let owns = cx.link.state.owns();
         self.is_wanted |= !owns;
+        // A date from a clock that was ahead would hold up all later trims too.
+        self.wall = self.wall.min(cx.now.latest);
         let limit = |at: TopicPartition| match (self.is_wanted, owns) {
             (false, _) => 0,
             (true, true) => self.start_there(at.partition),

@@ -127,6 +127,21 @@ fn a_clock_that_leaps_ahead_does_not_end_the_wait_of_a_change_at_a_mirror_or_at_
 }
 
 #[test]
+fn a_change_that_was_dated_a_year_ahead_waits_at_an_owner_from_the_correction_of_the_clock() {
+    let mut world = World::linked(&terms());
+    world.controller_ahead_ms = 365 * 86_400_000;
+    world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "30000");
+    world.sites[0].cluster.set(ConfigResource::Topic(id(1)), SHORT.0, SHORT.1);
+    world.run(3_000);
+    switch_to(&mut world, 1);
+    world.controller_ahead_ms = 0;
+    for (passed_ms, is_made) in [(25_000, false), (10_000, true)] {
+        world.run(passed_ms);
+        assert_eq!(own(&world, 1).contains(&SHORT), is_made);
+    }
+}
+
+#[test]
 fn a_mistaken_default_of_the_former_owner_deletes_nothing_after_a_switchover() {
     let mut world = World::linked(&terms());
     world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "30000");

@@ -52,6 +52,20 @@ fn no_trim_is_made_early_because_a_clock_leaps_ahead_or_was_behind() {
 }
 
 #[test]
+fn a_trim_that_was_dated_a_year_ahead_waits_from_the_correction_of_the_clock() {
+    let mut world = World::linked(&terms());
+    world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "20000");
+    world.controller_ahead_ms = 365 * 86_400_000;
+    trim(&mut world, 10);
+    world.run(3_000);
+    world.controller_ahead_ms = 0;
+    for (passed_ms, start) in [(15_000, 0), (10_000, 10)] {
+        world.run(passed_ms);
+        assert_eq!(world.sites[1].log(orders(0)).start, start);
+    }
+}
+
+#[test]
 fn retention_waits_for_a_mirror_that_is_cut_off_although_a_clock_leaps_ahead() {
     let holds_back = |world: &World| world.sites[0].link().is_some_and(|link| link.holds_back);
     let mut world = World::linked(&terms());

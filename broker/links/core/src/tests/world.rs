@@ -48,8 +48,10 @@ pub(super) struct World {
     pub(super) now: Millis,
     /// The wall clock when `now` was 0.
     pub(super) wall_origin: i64,
-    /// How far the coordinators' wall clocks are ahead of their controllers', ms.
+    /// How far the coordinators' wall clocks are ahead of the right time, ms.
     pub(super) clock_error_ms: i64,
+    /// How far the controllers' clocks are ahead of the right time, ms.
+    pub(super) controller_ahead_ms: i64,
     /// The topics that the last request to Kafka wanted to have read first.
     pub(super) topics_before: Vec<bytes::Bytes>,
     pub(super) sites: [Site; 2],
@@ -94,6 +96,7 @@ impl World {
             now: 1_000,
             wall_origin: 1_700_000_000_000,
             clock_error_ms: 0,
+            controller_ahead_ms: 0,
             topics_before: Vec::new(),
             sites: [Site::new(1), Site::new(2)],
             events: BTreeMap::new(),
@@ -135,7 +138,8 @@ impl World {
     fn time(&self) -> Now {
         let right = self.wall_origin + self.now as i64;
         let wall = right + self.clock_error_ms;
-        Now { mono: self.now, wall, earliest: wall.min(right), latest: wall.max(right) }
+        let controller = right + self.controller_ahead_ms;
+        Now { mono: self.now, wall, earliest: wall.min(controller), latest: wall.max(controller) }
     }
 
     fn next(&mut self) -> u64 {
