@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use protocol::batch::{self, BatchBuilder, BatchError, Compression, Header, Limits, Record};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::recovery::epoch_floor;
 use serde::Deserialize;
@@ -175,6 +175,8 @@ pub(crate) struct Scan {
     pub(crate) term: Term,
     pub(crate) next: u64,
     found: Found,
+    /// Until when skipped ids are refused, on the monotonic clock.
+    refused_until: Millis,
     /// The highest id before the skip record, and the timestamp of its record.
     highest: (i32, i64),
     /// The same for the last id that a skip would not have covered: a skip record's, or one that was imported unchecked. Ordinary
@@ -193,6 +195,7 @@ impl Scan {
             term,
             next: 0,
             found: Found::Others(0),
+            refused_until: 0,
             highest: (0, 0),
             anchor: (0, 0),
             covered_at_ms: 0,
@@ -292,13 +295,20 @@ impl Scan {
         self.found = Found::Exhausted;
     }
 
+    /// Begins the refusal of skipped ids if the skip record has just been found, and is recent by one of the clocks that may be
+    /// right. From then on, no wall clock ends or renews it.
+    pub(crate) fn begin_refusal(&mut self, time: WallTime, now: Millis) {
+        let Found::SkipRecord { at_ms, .. } = self.found else { return };
+        let recent =
+            [time.ms, time.earliest, time.latest].into_iter().filter(|ms| ms.abs_diff(at_ms) < SCHEMA_IDS_REFUSED_MS);
+        let age_ms = recent.min().map(|ms| ms.max(at_ms).abs_diff(at_ms));
+        self.refused_until = age_ms.map_or(0, |age_ms| now + (SCHEMA_IDS_REFUSED_MS - age_ms));
+    }
+
     /// Whether batches have to be looked into: a registry may have chosen an id before it has read the skip record.
-    /// It is enough that the record is recent by one of the clocks that may be right.
-    pub(crate) fn is_wary(&self, now: WallTime) -> bool {
+    pub(crate) fn is_wary(&self, now: Millis) -> bool {
         match self.found {
-            Found::SkipRecord { at_ms, .. } => {
-                [now.ms, now.earliest, now.latest].iter().any(|ms| ms.abs_diff(at_ms) < SCHEMA_IDS_REFUSED_MS)
-            }
+            Found::SkipRecord { .. } => now < self.refused_until,
             Found::Exhausted => true,
             _ => self.is_undecided(),
         }
@@ -368,16 +378,31 @@ mod tests {
         let scan = written_in(5);
         assert!(!scan.needs_skip_record(true) && scan.is_done());
         assert_eq!([7, 8, 999_999, 1_000_001].map(|id| scan.judge(&schema(id)).is_ok()), [true, false, false, true]);
-        let later = WallTime::exactly(NOW + SCHEMA_IDS_REFUSED_MS.cast_signed());
-        assert!(scan.is_wary(WallTime::exactly(NOW)) && !scan.is_wary(later), "imports work later");
+    }
+
+    fn found_at(time: WallTime) -> Scan {
+        let mut scan = read(&[(0, schema(7)), (5, skip_record("", 1_000_000, NOW).expect("it is small"))]);
+        scan.begin_refusal(time, 0);
+        scan
     }
 
     #[test]
-    fn skipped_ids_stay_refused_when_a_clock_leaps() {
-        let scan = read(&[(0, schema(7)), (5, skip_record("", 1_000_000, NOW).expect("it is small"))]);
-        for ms in [NOW - 3_600_000, NOW + 3_600_000] {
-            assert!(scan.is_wary(WallTime { ms, earliest: ms.min(NOW), latest: ms.max(NOW) }));
+    fn skipped_ids_are_refused_for_one_period_although_a_clock_is_wrong() {
+        for other in [NOW - 3_600_000, NOW, NOW + 3_600_000] {
+            for ms in [NOW, other] {
+                let scan = found_at(WallTime { ms, earliest: other.min(NOW), latest: other.max(NOW) });
+                let times = [0, SCHEMA_IDS_REFUSED_MS - 1, SCHEMA_IDS_REFUSED_MS, 3_600_000];
+                assert_eq!(times.map(|now| scan.is_wary(now)), [true, true, false, false], "{ms}, {other}");
+            }
         }
+    }
+
+    #[test]
+    fn a_later_leader_refuses_skipped_ids_only_for_the_rest_of_the_period() {
+        let end = NOW + SCHEMA_IDS_REFUSED_MS.cast_signed();
+        let scan = found_at(WallTime::exactly(end - 1_000));
+        assert!(scan.is_wary(999) && !scan.is_wary(1_000));
+        assert!(!found_at(WallTime::exactly(end)).is_wary(0), "imports work later");
     }
 
     #[test]
@@ -403,7 +428,7 @@ mod tests {
     fn no_new_id_is_taken_if_none_are_left_to_skip() {
         let mut scan = read(&[(0, schema(i32::MAX - 5))]);
         scan.give_up();
-        assert!(scan.is_wary(WallTime::exactly(NOW)) && scan.judge(&schema(i32::MAX - 5)).is_ok());
+        assert!(scan.is_wary(0) && scan.judge(&schema(i32::MAX - 5)).is_ok());
         assert!(scan.judge(&schema(i32::MAX - 4)).is_err());
     }
 
@@ -433,7 +458,7 @@ mod tests {
     fn a_topic_in_another_format_gets_no_skip_record() {
         let other = (0, one(r#"["SCHEMA","s"]"#, Some(r#"{"id":3}"#)));
         assert!(!read(std::slice::from_ref(&other)).needs_skip_record(false) && !is_of_registry(&other.1));
-        assert!(!read(&vec![other.clone(); SCHEMA_FORMAT_RECORDS]).is_wary(WallTime::exactly(NOW)));
+        assert!(!read(&vec![other.clone(); SCHEMA_FORMAT_RECORDS]).is_wary(0));
         assert!(read(&[other, (0, one(r#"{"keytype":"NOOP","magic":0}"#, None))]).needs_skip_record(false));
         assert!(!read(&[]).needs_skip_record(false) && read(&[]).needs_skip_record(true));
     }

@@ -102,7 +102,7 @@ async fn refuse_skipped(context: &Context, image: &MetadataImage, term: Term, ba
     for prefix in prefixes? {
         scans.push(settle(context, image, (term, &prefix), true).await?);
     }
-    scans.retain(|scan| scan.is_wary(context.wall.time_for_expiry()));
+    scans.retain(|scan| scan.is_wary(clock::now()));
     decode(context, move || scans.iter().try_for_each(|scan| scan.judge(&batch))).await?
 }
 
@@ -203,6 +203,7 @@ async fn read_on(context: &Context, scan: &mut Scan) -> Result<(), ApiError> {
     while scan.next < end && !scan.is_done() {
         let (batches, before) = (read(context, at, epoch, scan.next).await?, scan.clone());
         *scan = machine::blocking(move || before.after(&batches)).await.map_err(|_| stopping())??;
+        scan.begin_refusal(context.wall.time_for_expiry(), clock::now());
     }
     Ok(())
 }
