@@ -27,7 +27,9 @@ pub(super) fn begin(on: &mut Deciding<'_>, request: &wire::BeginRestore) -> Resu
     let restore = backup::restore(request.restore.as_ref().ok_or_else(absent)?)?;
     if is_new(on.draft.state(), &restore)? {
         check_new(on.draft.state(), &restore)?;
-        on.draft.push(Fact::RestoreBegan(restore.clone()));
+        // A link takes a topic that is older than the restore for an earlier one's, and the broker's clock may be ahead.
+        let began_ms = restore.began_ms.min(on.request.at_ms);
+        on.draft.push(Fact::RestoreBegan(Restore { began_ms, ..restore.clone() }));
     }
     avoid_prefix(on.draft, request.producer_prefix)?;
     request.topics.iter().try_for_each(|topic| add_topic(on, &restore, topic))

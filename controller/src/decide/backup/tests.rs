@@ -346,6 +346,19 @@ fn health_mentions_a_backup_that_was_stopped_or_not_started_after_a_restore() {
 }
 
 #[test]
+fn a_restore_begins_no_later_than_its_topics_and_is_continued_whatever_the_brokers_clock_says() {
+    for (asked_ms, expected) in [(WALL_0 - 5_000, WALL_0 - 5_000), (WALL_0 + 5_000, WALL_0)] {
+        let (mut world, mut request) = (World::of(3), restoring(1, true, 1, "t"));
+        let Some(Change::BeginRestore(begin)) = &mut request.change else { unreachable!() };
+        begin.restore.as_mut().expect("it has one").began_ms = asked_ms;
+        world.execute(request.clone()).expect("it begins");
+        world.execute(request).expect("it is continued");
+        assert_eq!(world.image.backup.running_restore().expect("it runs").began_ms, expected);
+        assert_eq!(world.image.topics.get(SOURCE).expect("it exists").created_ms, WALL_0);
+    }
+}
+
+#[test]
 fn a_topic_that_followed_its_goal_grows_when_brokers_join_after_its_restore() {
     for (follows_goal, expected) in [(true, 3), (false, 1)] {
         let (mut world, mut request) = (World::of(1), restoring(1, true, 1, "t"));
