@@ -31,6 +31,12 @@ use crate::limits::{COMMAND_BYTES_PER_PARTITION, PARTITIONS_PER_COMMAND, RETENTI
 use crate::{identity, source};
 
 const RETENTION: &str = "retention.ms";
+/// How records are kept once `--keep-records` is refused. A topic's own configs cannot be changed while it is being restored.
+const KEEP_BY_CLUSTER: &str = "to keep the records, run `seawall config set retention.ms=-1` before the restore ends, which holds \
+                               for all topics without a retention.ms of their own";
+const KEEP_BY_TOPIC: &str = "to keep the records, set retention.ms=-1 on the topics as soon as the restore has ended; to be sure of \
+                             them, end it with `seawall backup restore --cancel` and begin again with --keep-records, which gives \
+                             the topics of a whole restore new ids within delete.grace.ms";
 
 /// How the topics of a restore come into being.
 #[derive(Debug)]
@@ -85,14 +91,17 @@ pub(super) async fn plan(
 
 /// A restore that is continued leaves the configs of its topics as they are, so `--keep-records` cannot be added to it.
 fn expect_records_kept(image: &MetadataImage) -> Result<(), ApiError> {
-    let mut created = image.backup.restoring.keys().filter_map(|id| image.topics.get(*id));
-    let Some(topic) = created.find(|topic| image.topic_config(topic.id).retention_ms.is_some()) else { return Ok(()) };
-    let text = format!(
-        "the restore under way has created topic {} without --keep-records: continue it without that option, or end it with \
-         `seawall backup restore --cancel` and begin again",
-        topic.name
-    );
+    let created = image.backup.restoring.keys().filter_map(|id| image.topics.get(*id));
+    let expiring = created.filter(|topic| image.topic_config(topic.id).retention_ms.is_some());
+    // The cluster's setting is enough only if no topic overrides it.
+    let Some(topic) = expiring.max_by_key(|topic| has_own_retention(image, topic.id)) else { return Ok(()) };
+    let cure = if has_own_retention(image, topic.id) { KEEP_BY_TOPIC } else { KEEP_BY_CLUSTER };
+    let text = format!("the restore under way has created topic {} without --keep-records; {cure}", topic.name);
     Err(ApiError::new(ErrorCode::WrongBackupState, text))
+}
+
+fn has_own_retention(image: &MetadataImage, topic: TopicId) -> bool {
+    image.configs.get(ConfigResource::Topic(topic), RETENTION).is_some()
 }
 
 /// The prefixes of producer ids that this cluster has to pass, because the restored logs may have ids with them. The controller leaves
@@ -274,7 +283,12 @@ fn warn_of_retention(draft: &mut Draft<'_>, name: &str, configs: &Values, age_ms
     } else {
         return;
     };
-    draft.report.warn_of(name, &format!("{what}; --keep-records prevents that"));
+    let cure = match created {
+        Some(topic) if !has_own_retention(image, topic.id) => KEEP_BY_CLUSTER,
+        None if expect_records_kept(image).is_ok() => "--keep-records prevents that",
+        _ => KEEP_BY_TOPIC,
+    };
+    draft.report.warn_of(name, &format!("{what}; {cure}"));
 }
 
 /// Divides the topics that do not exist yet among commands.

@@ -131,6 +131,26 @@ fn a_continued_restore_shows_the_retention_that_its_topics_have_and_cannot_begin
 }
 
 #[test]
+fn a_continued_restore_recommends_the_clusters_retention_unless_a_topic_has_its_own() {
+    let keeping = RestoreBackupRequest { keep_records: true, ..whole() };
+    for (has_own, cure) in [(false, "`seawall config set retention.ms=-1`"), (true, "--cancel")] {
+        let mut world = backed_up(3);
+        world.asker.wall_ms = 8 * 86_400_000;
+        assert!(warns(&world.restore(&whole()).unwrap(), "--keep-records prevents that"));
+        if has_own {
+            world.site.0.lock().set(ConfigResource::Topic(id(1)), "retention.ms", "60000");
+        }
+        let response = world.plan(&whole()).unwrap().response();
+        assert!(warns(&response, cure) && !warns(&response, "--keep-records prevents that"), "{response:?}");
+        assert!(world.refusal(&keeping).message.contains(cure));
+
+        world.site.0.lock().set(ConfigResource::Cluster, "retention.ms", "-1");
+        assert_eq!(warns(&world.plan(&whole()).unwrap().response(), "will delete all restored records"), has_own);
+        assert_eq!(world.plan(&keeping).is_err(), has_own);
+    }
+}
+
+#[test]
 fn a_deleted_topic_comes_from_its_last_cut_with_its_groups() {
     let mut world = World::new(3);
     world.round();
