@@ -149,6 +149,7 @@ fn describe(
 ) -> Result<(Vec<PlannedTopic>, Vec<RestoredTopic>), ApiError> {
     let (state, groups) = (&found.chosen.state, count_groups(draft, found, goal, restore));
     let age_ms = draft.asker.wall_ms.saturating_sub(state.head().time_ms);
+    let may_keep = expect_records_kept(draft.image).is_ok();
     let (mut shown, mut topics) = (Vec::new(), Vec::new());
     for (id, name) in &found.names {
         let extents: Vec<&Extent> = goal.extents_of(*id).collect();
@@ -160,7 +161,7 @@ fn describe(
         if keeps_records {
             configs.insert(RETENTION.to_owned(), "-1".to_owned());
         } else if records > 0 {
-            warn_of_retention(draft, name, &configs, age_ms);
+            warn_of_retention(draft, name, &configs, age_ms, may_keep);
         }
         let factor = draft.brokers.factor(topic, &configs, &draft.settings);
         if factor.replicas != topic.replicas {
@@ -268,7 +269,7 @@ fn configs(draft: &mut Draft<'_>, topic: &CatalogTopic, name: &str) -> Values {
     own
 }
 
-fn warn_of_retention(draft: &mut Draft<'_>, name: &str, configs: &Values, age_ms: u64) {
+fn warn_of_retention(draft: &mut Draft<'_>, name: &str, configs: &Values, age_ms: u64, may_keep: bool) {
     // A topic that the restore under way has created keeps the configs that it has.
     let image = draft.image;
     let created = image.topics.by_name(name).filter(|topic| image.backup.is_restoring(topic.id));
@@ -285,7 +286,7 @@ fn warn_of_retention(draft: &mut Draft<'_>, name: &str, configs: &Values, age_ms
     };
     let cure = match created {
         Some(topic) if !has_own_retention(image, topic.id) => KEEP_BY_CLUSTER,
-        None if expect_records_kept(image).is_ok() => "--keep-records prevents that",
+        None if may_keep => "--keep-records prevents that",
         _ => KEEP_BY_TOPIC,
     };
     draft.report.warn_of(name, &format!("{what}; {cure}"));
