@@ -332,6 +332,8 @@ pub struct Accumulator<T> {
     queues: BTreeMap<Key, Queue<T>>,
     /// Where the sequence numbers of partitions without a queue go on.
     positions: BTreeMap<Key, Position>,
+    /// The number of the topic name under which a producer id is used, by topic id, partition and producer id.
+    names: BTreeMap<(Uuid, u32, i64), u32>,
     schedule: Schedule,
     outstanding: BTreeSet<u64>,
     next_id: u64,
@@ -348,6 +350,7 @@ impl<T> Accumulator<T> {
             identity: if settings.idempotent_in_flight.is_some() { Identity::Missing } else { Identity::None },
             queues: BTreeMap::new(),
             positions: BTreeMap::new(),
+            names: BTreeMap::new(),
             schedule: Schedule::default(),
             outstanding: BTreeSet::new(),
             next_id: 0,
@@ -506,9 +509,26 @@ impl<T> Accumulator<T> {
         self.reschedule_all();
     }
 
+    /// Reserves a partition's producer id for this name of its topic. If another name has it, a new id is needed, and this returns false:
+    /// both names count from 0, so the leader would take new batches for retries. A new epoch would fence the other name's batches.
+    fn claim_id(&mut self, key: Key) -> bool {
+        let Identity::Known(common) = self.identity else { return true };
+        let Some(queue) = self.queues.get_mut(&key).filter(|_| !self.settings.in_transactions) else { return true };
+        let (log, id) = queue.window.log_and_id(common);
+        if log.is_nil() || *self.names.entry((log, key.partition, id)).or_insert(key.topic) == key.topic {
+            return true;
+        }
+        queue.window.give_up_id();
+        self.renumber(key);
+        false
+    }
+
     /// Takes the next batch of a partition that [`Accumulator::ready`] returned. It must come back by [`Accumulator::settle`],
     /// [`Accumulator::acknowledge`], [`Accumulator::retry`] or [`Accumulator::split`]. The flag says whether it was closed before it was full.
     pub fn take(&mut self, key: Key) -> Option<(Batch<T>, bool)> {
+        if !self.claim_id(key) {
+            return None;
+        }
         let queue = self.queues.get_mut(&key).filter(|queue| queue.may_send(&self.settings, self.identity))?;
         let early = !queue.has_closed();
         if early {

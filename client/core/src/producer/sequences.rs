@@ -66,6 +66,17 @@ impl Window {
         self.position.producer.get_or_insert(producer);
     }
 
+    /// The topic id and the producer id of the next batch, if [`Window::send`] is given this producer.
+    pub(super) fn log_and_id(&self, producer: ProducerEpoch) -> (Uuid, i64) {
+        (self.position.log, self.position.producer.unwrap_or(producer).id)
+    }
+
+    /// The next batch begins at 0 with another producer id.
+    pub(super) fn give_up_id(&mut self) {
+        self.begin_epoch();
+        self.position.producer = None;
+    }
+
     /// Whether a batch may be sent while `unanswered` others are in flight. `most` is the limit of batches in flight, and
     /// `is_again` says that this is a retry.
     pub fn has_room(&self, unanswered: usize, is_again: bool, most: usize) -> bool {

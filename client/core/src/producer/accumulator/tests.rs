@@ -59,6 +59,27 @@ fn a_batch_is_sent_when_it_has_lingered_or_is_full() {
 }
 
 #[test]
+fn two_names_of_one_topic_never_share_a_producer_id() {
+    let mut acc = Accumulator::<u32>::new(Settings { idempotent_in_flight: Some(5), ..settings() });
+    let (mut next_id, mut sent) = (7, Vec::new());
+    for topic in [0, 1, 0, 1] {
+        let (key, parts) = (Key { topic, partition: 0 }, Parts { timestamp: 0, key: None, value: None, headers: &[] });
+        acc.push(key, &parts, 100_000, 0, || 0).unwrap();
+        acc.enter(key, Uuid::from_u128(1));
+        let taken = acc.take(key).or_else(|| {
+            assert!(acc.asks_for_id());
+            acc.identify(Some(ProducerEpoch { id: next_id, epoch: 0 }));
+            next_id += 1;
+            acc.take(key)
+        });
+        let (batch, _) = taken.unwrap();
+        sent.extend(batch.sequence.map(|sequence| (sequence.producer.id, sequence.first)));
+        acc.acknowledge(&batch);
+    }
+    assert_eq!(sent, [(7, 0), (8, 0), (7, 1), (8, 1)]);
+}
+
+#[test]
 fn with_one_in_flight_nothing_overtakes_a_retried_batch() {
     let mut acc = Accumulator::new(settings());
     push(&mut acc, 0, &[b'a'; 900], 0).unwrap();
