@@ -120,14 +120,16 @@ impl Own {
     pub(super) fn forget_restored_producers(&mut self) {
         let foreign = self.foreign.log;
         let was_mirror = foreign.own_from > foreign.restored_below || foreign.rewinds() > 1;
-        for epoch in [foreign.restored_below, foreign.renamed_below] {
-            let was_copied = was_mirror && epoch <= foreign.own_from;
-            match self.end_below(epoch) {
-                0 => {}
-                // The log has begun after those batches, and what lies below its start is inherited.
-                _ if was_copied && !self.log.epochs.began_before(epoch.0, self.log.end) => {}
-                end => self.producers.forget_below(end),
-            }
+        match self.end_below(foreign.restored_below) {
+            0 => {}
+            // The log has begun after the restored batches, and what lies below its start is inherited.
+            _ if was_mirror && !self.log.epochs.began_before(foreign.restored_below.0, self.log.end) => {}
+            end => self.producers.forget_below(end),
+        }
+        // Inherited batches are no exception here, since the topic may have been renamed after they were inherited.
+        match self.end_below(foreign.renamed_below) {
+            0 => {}
+            end => self.producers.forget_below(end),
         }
     }
 

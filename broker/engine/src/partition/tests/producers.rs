@@ -46,7 +46,11 @@ impl Trio {
 
     /// Its owner has had the batch with sequence number 4 at offset 30.
     fn inherit(&mut self) {
-        let sequence = Sequence::of(&Header::parse(&batch(4, "a")).expect("a batch")).expect("it has a producer");
+        self.inherit_sequence(4);
+    }
+
+    fn inherit_sequence(&mut self, first: i32) {
+        let sequence = Sequence::of(&Header::parse(&batch(first, "a")).expect("a batch")).expect("it has a producer");
         self.requests += 1;
         let (id, batches) = (RequestId(self.requests), vec![StoredBatch { sequence, base: 30, end: 31 }]);
         let inheritance = Inheritance { id, leader_epoch: self.view.leader_epoch, start: 40, batches };
@@ -135,6 +139,17 @@ fn a_mirror_that_began_after_the_restored_batches_keeps_what_it_has_inherited() 
     trio.wait(100);
     trio.inherit();
     assert_eq!(trio.send_after_switch(1, 4), Some(Ok(30)));
+}
+
+#[test]
+fn a_mirror_without_records_forgets_what_it_has_inherited_before_a_rename() {
+    let mut trio = Trio::mirror();
+    trio.commit(|view| view.config.replaces_markers = true);
+    trio.rewind_to(RewindTo::Empty(40));
+    trio.wait(100);
+    trio.inherit_sequence(0);
+    trio.commit(|view| view.foreign.log.renamed_below = LeaderEpoch(SOURCE_EPOCH + 1));
+    assert_eq!(trio.send_after_switch(1, 0), Some(Ok(40)));
 }
 
 #[test]
