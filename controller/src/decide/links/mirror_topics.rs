@@ -54,7 +54,7 @@ pub(super) fn mirror(on: &mut Deciding<'_>, link: &Link, request: &wire::MirrorT
     configs::push(on.draft, resource, changes);
     raise_epochs(on.draft, id, &request.source_epochs)?;
     mirror_restore(on.draft, id, &request.restored_below, &request.source_epochs);
-    if let Some(fact) = on.draft.state().rename_to_mirror(id, &request.renamed_below) {
+    if let Some(fact) = on.draft.state().rename_to_mirror(id, &request.renamed_below, &request.source_epochs) {
         on.draft.push(Fact::RestoreMirrored(fact));
     }
     Ok(())

@@ -186,6 +186,16 @@ fn a_mirror_that_follows_a_rename_keeps_the_sources_epoch_of_it() {
 }
 
 #[test]
+fn a_source_that_tells_of_no_rename_erases_only_an_epoch_above_its_own() {
+    let mut world = mirror();
+    for (epoch, renamed_below, expected) in [(9, vec![6], 6), (9, vec![], 6), (6, vec![], 6), (5, vec![], 0)] {
+        let Change::MirrorTopic(topic) = source("shop.old", &[epoch]) else { unreachable!() };
+        change(&mut world, Change::MirrorTopic(wire::MirrorTopic { renamed_below, ..topic }));
+        assert_eq!(world.image.links.foreign_log(AT).renamed_below.0, expected);
+    }
+}
+
+#[test]
 fn a_link_never_adopts_a_local_topic_by_name_or_by_id() {
     let mut world = unlinked();
     let local = world.topic("shop.local", 1, 3, &[]).topic;

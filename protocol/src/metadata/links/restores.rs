@@ -22,10 +22,18 @@ impl MetadataImage {
 
     /// The fact that makes a mirror agree with that list, if it needs one. The epoch in which the mirror has followed the rename is above
     /// all of the source's, so it is replaced: real retries of later batches would otherwise be stored again.
-    pub fn rename_to_mirror(&self, topic: TopicId, told: &[u32]) -> Option<RestoreMirrored> {
+    ///
+    /// A source below `metadata.version` 9 tells nothing. The local value then stays, unless it is above the source's leader epoch, as that
+    /// of the mirror's own rename is.
+    pub fn rename_to_mirror(&self, topic: TopicId, told: &[u32], source_epochs: &[u32]) -> Option<RestoreMirrored> {
         let local = self.topics.get(topic).filter(|_| self.cluster.allows(Feature::MirroredRestores))?;
         let wanted = |at: TopicPartition| {
-            LeaderEpoch(told.get(at.partition as usize).copied().unwrap_or(0)).min(self.links.foreign_log(at).own_from)
+            let (log, index) = (self.links.foreign_log(at), at.partition as usize);
+            let is_above_source = source_epochs.get(index).is_some_and(|epoch| *epoch < log.renamed_below.0);
+            match told.get(index).copied().unwrap_or(0) {
+                0 if !is_above_source => log.renamed_below,
+                epoch => LeaderEpoch(epoch).min(log.own_from),
+            }
         };
         let differs = local.numbered().any(|(at, _)| self.links.foreign_log(at).renamed_below != wanted(at));
         differs.then(|| RestoreMirrored {

@@ -229,7 +229,7 @@ impl Cluster {
         if let Some(fact) = self.image.restore_to_mirror(topic, &request.restored_below, &request.source_epochs) {
             self.apply(Fact::RestoreMirrored(fact));
         }
-        if let Some(fact) = self.image.rename_to_mirror(topic, &request.renamed_below) {
+        if let Some(fact) = self.image.rename_to_mirror(topic, &request.renamed_below, &request.source_epochs) {
             self.apply(Fact::RestoreMirrored(fact));
         }
     }

@@ -223,7 +223,7 @@ fn mirror(
     });
     let exists = local.is_some_and(|local| local.is_live() && local.name == topic.name);
     let lacks_restore = image.restore_to_mirror(id, &topic.restored_below, &topic.leader_epochs).is_some();
-    let lacks_rename = image.rename_to_mirror(id, &topic.renamed_below).is_some();
+    let lacks_rename = image.rename_to_mirror(id, &topic.renamed_below, &topic.leader_epochs).is_some();
     (!exists || lacks_gap || lacks_restore || lacks_rename || !configs.is_empty()).then(|| {
         let (name, source_epochs) = (topic.name.clone(), topic.leader_epochs.clone());
         let (restored_below, renamed_below) = (topic.restored_below.clone(), topic.renamed_below.clone());
