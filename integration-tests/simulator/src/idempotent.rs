@@ -9,7 +9,7 @@ use super::wire::{Answer, Ask, Event, InTransaction, ToBroker};
 use super::world::World;
 use broker_replica::input::Acks;
 use protocol::error::ErrorCode;
-use protocol::ids::TopicPartition;
+use protocol::ids::{LeaderEpoch, TopicPartition};
 use protocol::metadata::features::Feature;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,6 +26,18 @@ struct Window {
     batches: VecDeque<InTransaction>,
     /// A value of the last batch that was acknowledged in this epoch.
     last_acked: Option<u64>,
+    /// That of the partition when the window was opened.
+    renamed_below: LeaderEpoch,
+}
+
+impl Window {
+    fn open(renamed_below: LeaderEpoch) -> Self {
+        Self { renamed_below, ..Self::default() }
+    }
+
+    fn precedes_rename(&self, renamed_below: LeaderEpoch) -> bool {
+        self.renamed_below != renamed_below
+    }
 }
 
 #[derive(Debug)]
@@ -95,9 +107,14 @@ impl World {
         self.partitions().into_iter().filter(|(at, _)| !self.has_left(*at)).find_map(|(at, _)| oldest(at))
     }
 
-    /// A client never retries a batch under another name of its topic, and the partition would not recognise it there.
+    /// Whether the topic was renamed since the window was opened, so that the partition no longer recognises its retries. A real client
+    /// begins at 0 under the new name. This one does not, since a batch that is still in flight could have the same numbers.
     fn has_left(&self, at: TopicPartition) -> bool {
-        self.idempotent.windows.contains_key(&at) && self.quorum.image.links.foreign_log(at).renamed_below.0 > 0
+        self.idempotent.windows.get(&at).is_some_and(|window| window.precedes_rename(self.renamed_below(at)))
+    }
+
+    fn renamed_below(&self, at: TopicPartition) -> LeaderEpoch {
+        self.quorum.image.links.foreign_log(at).renamed_below
     }
 
     /// The first partition of some topic with its leader, by the image of some broker.
@@ -107,12 +124,15 @@ impl World {
         let (asked, planned) = (*self.rng.one_of(&ids), self.rng.one_of(&topics));
         let topic = self.process(asked)?.image().topics.by_name(&planned.name).filter(|topic| !topic.is_internal())?;
         let leader = self.process(topic.partition(0)?.leader?)?;
-        Some((TopicPartition { topic: topic.id, partition: 0 }, leader.who()))
+        let at = TopicPartition { topic: topic.id, partition: 0 };
+        // A leader that has missed a rename would write under the old name.
+        (leader.image().links.foreign_log(at).renamed_below == self.renamed_below(at)).then(|| (at, leader.who()))
     }
 
     fn fill_window(&mut self, at: TopicPartition) -> VecDeque<InTransaction> {
         let mut huge = self.huge_batch();
-        let window = self.idempotent.windows.entry(at).or_default();
+        let renamed_below = self.renamed_below(at);
+        let window = self.idempotent.windows.entry(at).or_insert_with(|| Window::open(renamed_below));
         let wanted = if self.faults { self.rng.between(1, IN_FLIGHT_MAX) } else { 0 };
         for _ in window.batches.len() as u64..wanted {
             let (producer, sequence, count) = ((PRODUCER_ID, window.epoch), window.sequence, huge.take().unwrap_or(1));
@@ -139,11 +159,22 @@ impl World {
                 Answer::Refused(ErrorCode::OutOfOrderSequence) if was_oldest => {
                     let what = || format!("{at} refuses {batch:?} as out of order");
                     holds(Law::StoredOnceInOrder, self.laws.may_have_lost_value(at, window.last_acked), what)?;
-                    *window = Window { epoch: window.epoch + 1, ..Window::default() };
+                    *window = Window { epoch: window.epoch + 1, ..Window::open(window.renamed_below) };
                 }
                 _ => {}
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_later_rename_ends_a_window() {
+        let window = Window::open(LeaderEpoch(3));
+        assert_eq!([3, 5].map(|epoch| window.precedes_rename(LeaderEpoch(epoch))), [false, true]);
     }
 }
