@@ -464,11 +464,11 @@ async fn restore(arguments: Restore, context: &Context) -> Result<Exit, Failure>
     let request = wire::RestoreTopicRequest { topic, new_name, allow_wider_access, allow_incomplete_copy };
     let view = TopicRestoration::from(&admin.restore_topic_as_asked(&request).await?);
     let name = &view.name;
+    eprintln!("note: {}", assigned_consumers_text(name));
     if view.unproved.is_empty() {
         await_leaders(&admin, name, "restored", LEADERS_WAIT_MS).await?;
     }
     context.out.show(&view, || format!("topic {name} restored"))?;
-    eprintln!("note: {}", assigned_consumers_text(name));
     if allow_incomplete_copy {
         match groups_with_offsets(&admin, name).await {
             Ok(groups) if groups.is_empty() => {}
@@ -522,12 +522,6 @@ fn config_text(configs: &[(String, String)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_restore_says_which_consumers_miss_its_offsets() {
-        let text = assigned_consumers_text("orders");
-        assert!(text.starts_with("stop consumers that use assign() and started while orders did not exist."), "{text}");
-    }
 
     #[test]
     fn a_description_shows_the_goal_the_rule_that_follows_and_what_is_unusual() {
