@@ -1046,8 +1046,9 @@ fn a_restored_copy_is_kept_only_if_its_restore_is_known_to_have_left_nothing_out
         let world = with_old_copy_after("delete", |cluster| {
             let partitions = (0..2).map(|_| RestoredLog { start: 0, own_from: LeaderEpoch(1 << 20) }).collect();
             let ended = RestoreEnded { id: last.id, is_cancelled: false, skipped_records: 0, at_ms: 0 };
+            let source = if last.is_whole { id(1) } else { id(9) };
             cluster.apply(Fact::RestoreBegan(last.clone()));
-            cluster.apply(Fact::TopicRestoring(TopicRestoring { topic: id(1), source: id(1), partitions }));
+            cluster.apply(Fact::TopicRestoring(TopicRestoring { topic: id(1), source, partitions }));
             cluster.apply(Fact::RestoreEnded(ended));
         });
         assert_eq!(is_old_copy_replaced(world), expected, "{last:?}");
