@@ -196,6 +196,15 @@ fn a_source_that_tells_of_no_rename_erases_only_an_epoch_above_its_own() {
 }
 
 #[test]
+fn a_mirror_with_more_partitions_than_its_source_follows_a_rename() {
+    let mut world = linked(LinkState::Mirroring);
+    change(&mut world, source("shop.orders", &[5, 5]));
+    change(&mut world, source("shop.old", &[6]));
+    let [shared, extra] = [0, 1].map(|partition| world.image.links.foreign_log(TopicPartition { partition, ..AT }));
+    assert_eq!((shared.renamed_below.0, extra.renamed_below), (0, extra.own_from));
+}
+
+#[test]
 fn a_link_never_adopts_a_local_topic_by_name_or_by_id() {
     let mut world = unlinked();
     let local = world.topic("shop.local", 1, 3, &[]).topic;

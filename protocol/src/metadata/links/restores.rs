@@ -24,14 +24,14 @@ impl MetadataImage {
     /// all of the source's, so it is replaced: real retries of later batches would otherwise be stored again.
     ///
     /// A source below `metadata.version` 9 tells nothing. The local value then stays, unless it is above the source's leader epoch, as that
-    /// of the mirror's own rename is.
+    /// of the mirror's own rename is. No value exceeds `own_from`, not even in a partition that the source lacks.
     pub fn rename_to_mirror(&self, topic: TopicId, told: &[u32], source_epochs: &[u32]) -> Option<RestoreMirrored> {
         let local = self.topics.get(topic).filter(|_| self.cluster.allows(Feature::MirroredRestores))?;
         let wanted = |at: TopicPartition| {
             let (log, index) = (self.links.foreign_log(at), at.partition as usize);
             let is_above_source = source_epochs.get(index).is_some_and(|epoch| *epoch < log.renamed_below.0);
             match told.get(index).copied().unwrap_or(0) {
-                0 if !is_above_source => log.renamed_below,
+                0 if !is_above_source => log.renamed_below.min(log.own_from),
                 epoch => LeaderEpoch(epoch).min(log.own_from),
             }
         };
