@@ -77,7 +77,6 @@ pub(super) fn save(cx: &mut Cx, follower: &mut Follower, catalog: &Catalog) {
     for ((id, key), (value, since)) in &follower.waits {
         let known = stored.get(id).and_then(|row| row.waits.iter().find(|old| old.key == *key && old.value == *value));
         let since_wall = known.map_or(cx.now.latest.saturating_sub_unsigned(since.age(cx.now)), |old| old.since_wall);
-        let since_wall = since_wall.min(cx.now.latest);
         topics.entry(*id).or_default().waits.push(ConfigWait {
             key: (*key).to_owned(),
             value: value.clone(),
@@ -173,15 +172,21 @@ pub(super) struct Inheriting {
     compared: Option<BatchNo>,
     /// When the next wait ends, in ms since 1970. Surveys come often enough to notice that.
     next_wall: Option<i64>,
-    /// When the last wait began. If that comes to lie in the future, a clock was ahead, and the wait is dated anew.
+    /// When the last wait began that is not in `ahead`.
     last_since_wall: Option<i64>,
+    /// By topic, key and date: when a wait was first seen to lie in the future. It also ends `delete.grace.ms` after that. Its date
+    /// stays, since it may be the present clock that is wrong.
+    ahead: BTreeMap<(TopicId, String, i64), Millis>,
+    /// When the next wait ends in that way.
+    next_mono: Option<Millis>,
     /// By topic, key and present value: the new value, or none. A removal stays due if the cluster's value changes before it is done.
     due: BTreeMap<(TopicId, String, String), Option<String>>,
 }
 
 impl Inheriting {
     pub(super) fn advance(&mut self, cx: &mut Cx, shared: &Shared) {
-        let has_waited = self.next_wall.is_some_and(|wall| wall <= cx.now.earliest);
+        let has_waited = self.next_wall.is_some_and(|wall| wall <= cx.now.earliest)
+            || self.next_mono.is_some_and(|at| cx.is_due(at));
         let is_misdated = self.last_since_wall > Some(cx.now.latest);
         if self.compared.replace(cx.image.batch_no) != Some(cx.image.batch_no) || has_waited || is_misdated {
             self.compare(cx, shared);
@@ -205,18 +210,24 @@ impl Inheriting {
         let keeps_waits =
             shared.switches.latest.as_ref().is_some_and(|switch| switch.report.kind() != SwitchKind::Failover);
         let grace_ms = cx.image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
-        (self.next_wall, self.last_since_wall) = (None, None);
+        (self.next_wall, self.next_mono, self.last_since_wall) = (None, None, None);
+        let was_ahead = std::mem::take(&mut self.ahead);
         for (id, row) in &mut rows {
             // The former owner's default counts no longer, unless it is this cluster's too.
             row.waits.retain(|wait| {
                 let config = ConfigEntry { key: wait.key.clone(), value: wait.value.clone() };
                 keeps_waits && (!wait.is_inherited || is_cluster_value(cx.image, &config))
             });
-            for wait in &mut row.waits {
-                wait.since_wall = wait.since_wall.min(cx.now.latest);
-                self.last_since_wall = self.last_since_wall.max(Some(wait.since_wall));
+            for wait in &row.waits {
+                let dated = (*id, wait.key.clone(), wait.since_wall);
+                let seen_at =
+                    was_ahead.get(&dated).copied().or((wait.since_wall > cx.now.latest).then_some(cx.now.mono));
+                self.ahead.extend(seen_at.map(|at| (dated, at)));
+                self.last_since_wall = self.last_since_wall.max(seen_at.is_none().then_some(wait.since_wall));
+                let ends_mono = seen_at.map(|at| at.saturating_add(grace_ms));
                 let ends = wait.since_wall.saturating_add_unsigned(grace_ms);
-                if ends > cx.now.earliest {
+                if ends > cx.now.earliest && ends_mono.is_none_or(|at| !cx.is_due(at)) {
+                    self.next_mono = self.next_mono.into_iter().chain(ends_mono).min();
                     self.next_wall = Some(self.next_wall.map_or(ends, |other| other.min(ends)));
                 } else if let Some(present) = value_of_link(cx.image, *id, &wait.key) {
                     self.due.insert((*id, wait.key.clone(), present.to_owned()), Some(wait.value.clone()));

@@ -32,6 +32,8 @@ pub(super) struct Trims {
     next_at: Millis,
     /// The id of the cut whose log starts are stored.
     noted_cut: Option<u64>,
+    /// By topic and date: when a wait was first seen to lie in the future. It also ends `delete.grace.ms` after that.
+    ahead: BTreeMap<(TopicId, i64), Millis>,
 }
 
 impl Trims {
@@ -75,6 +77,7 @@ impl Trims {
         let grace_ms = image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
         let (mut rows, mut due) = (Rows::new(), Vec::new());
         self.waiting.clear();
+        let was_ahead = std::mem::take(&mut self.ahead);
         for topic in topics_of(image, link.id) {
             let name = topic_id_bytes(topic.id);
             let mut row = old.remove(&name).unwrap_or_default();
@@ -86,7 +89,13 @@ impl Trims {
             row.note(cx, shared, newest, topic);
             let open = row.wait(cx, shared, topic);
             self.waiting.extend((!open.is_empty()).then_some(topic.id));
-            if may_trim && is_confirmed && surely_since(row.wall, cx.now) >= grace_ms {
+            // The date stays, since it may be the present clock that is wrong.
+            let dated = (topic.id, row.wall);
+            let seen_at = was_ahead.get(&dated).copied().or((row.wall > cx.now.latest).then_some(cx.now.mono));
+            self.ahead.extend(seen_at.map(|at| (dated, at)));
+            let has_waited = surely_since(row.wall, cx.now) >= grace_ms
+                || seen_at.is_some_and(|at| cx.is_due(at.saturating_add(grace_ms)));
+            if may_trim && is_confirmed && has_waited {
                 due.extend(open.into_iter().filter(|(at, _)| shared.surveys.seen.get(*at).is_some()));
             }
             if (0..).zip(&row.latest).any(|(partition, latest)| row.start_here(partition).unwrap_or(0) < *latest) {
@@ -158,8 +167,6 @@ impl Starts {
     fn wait(&mut self, cx: &Cx, shared: &Shared, topic: &Topic) -> Vec<(TopicPartition, u64)> {
         let owns = cx.link.state.owns();
         self.is_wanted |= !owns;
-        // A date from a clock that was ahead would hold up all later trims too.
-        self.wall = self.wall.min(cx.now.latest);
         let limit = |at: TopicPartition| match (self.is_wanted, owns) {
             (false, _) => 0,
             (true, true) => self.start_there(at.partition),

@@ -142,6 +142,24 @@ fn a_change_that_was_dated_a_year_ahead_waits_at_an_owner_from_the_correction_of
 }
 
 #[test]
+fn a_shared_clock_that_is_behind_for_a_moment_does_not_shorten_the_wait_of_a_change() {
+    for is_owner in [false, true] {
+        let mut world = with_delayed_change();
+        if is_owner {
+            switch_to(&mut world, 1);
+        }
+        world.wall_origin -= 86_400_000;
+        world.run(3_000);
+        world.wall_origin += 86_400_000;
+        world.restart(1);
+        for (passed_ms, is_made) in [(3_000, false), (30_000, true)] {
+            world.run(passed_ms);
+            assert_eq!(own(&world, 1).contains(&SHORT), is_made, "{is_owner}");
+        }
+    }
+}
+
+#[test]
 fn a_mistaken_default_of_the_former_owner_deletes_nothing_after_a_switchover() {
     let mut world = World::linked(&terms());
     world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "30000");

@@ -66,6 +66,18 @@ fn a_trim_that_was_dated_a_year_ahead_waits_from_the_correction_of_the_clock() {
 }
 
 #[test]
+fn a_shared_clock_that_is_behind_for_a_moment_does_not_shorten_the_wait_of_a_trim() {
+    let mut world = waiting();
+    world.wall_origin -= 86_400_000;
+    world.run(3_000);
+    world.wall_origin += 86_400_000;
+    for (passed_ms, start) in [(5_000, 0), (15_000, 10)] {
+        world.run(passed_ms);
+        assert_eq!(world.sites[1].log(orders(0)).start, start);
+    }
+}
+
+#[test]
 fn retention_waits_for_a_mirror_that_is_cut_off_although_a_clock_leaps_ahead() {
     let holds_back = |world: &World| world.sites[0].link().is_some_and(|link| link.holds_back);
     let mut world = World::linked(&terms());
