@@ -12,6 +12,7 @@ use protocol::metadata::configs::deferred::{OF_TOPIC, REPLICAS};
 use protocol::metadata::configs::{CLEANUP_POLICY, copied};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
+use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::change_backup_request::Change;
 use protocol::rpc::pb::admin::v1::{BeginRestore, ChangeBackupRequest, RestoredPartition, RestoredTopic};
@@ -33,7 +34,7 @@ use crate::{identity, source};
 const RETENTION: &str = "retention.ms";
 /// How records are kept once `--keep-records` is refused. A topic's own configs cannot be changed while it is being restored.
 const KEEP_BY_CLUSTER: &str = "to keep the records, run `seawall config set retention.ms=-1` before the restore ends, which holds \
-                               for all topics without a retention.ms of their own";
+                               for all topics without a retention.ms of their own, and continue with --keep-records";
 const KEEP_BY_TOPIC: &str = "to keep the records, set retention.ms=-1 on the topics as soon as the restore has ended; to be sure of \
                              them, end it with `seawall backup restore --cancel` and begin again with --keep-records, which gives \
                              the topics of a whole restore new ids within delete.grace.ms";
@@ -91,13 +92,18 @@ pub(super) async fn plan(
 
 /// A restore that is continued leaves the configs of its topics as they are, so `--keep-records` cannot be added to it.
 fn expect_records_kept(image: &MetadataImage) -> Result<(), ApiError> {
+    let Some((topic, cure)) = expiring_topic(image) else { return Ok(()) };
+    let text = format!("the restore under way has created topic {} without --keep-records; {cure}", topic.name);
+    Err(ApiError::new(ErrorCode::WrongBackupState, text))
+}
+
+/// A topic of the restore under way that stands in the way of `--keep-records`, and how to keep the records of all its topics.
+fn expiring_topic(image: &MetadataImage) -> Option<(&Topic, &'static str)> {
     let created = image.backup.restoring.keys().filter_map(|id| image.topics.get(*id));
     let expiring = created.filter(|topic| image.topic_config(topic.id).retention_ms.is_some());
     // The cluster's setting is enough only if no topic overrides it.
-    let Some(topic) = expiring.max_by_key(|topic| has_own_retention(image, topic.id)) else { return Ok(()) };
-    let cure = if has_own_retention(image, topic.id) { KEEP_BY_TOPIC } else { KEEP_BY_CLUSTER };
-    let text = format!("the restore under way has created topic {} without --keep-records; {cure}", topic.name);
-    Err(ApiError::new(ErrorCode::WrongBackupState, text))
+    let topic = expiring.max_by_key(|topic| has_own_retention(image, topic.id))?;
+    Some((topic, if has_own_retention(image, topic.id) { KEEP_BY_TOPIC } else { KEEP_BY_CLUSTER }))
 }
 
 fn has_own_retention(image: &MetadataImage, topic: TopicId) -> bool {
@@ -149,7 +155,7 @@ fn describe(
 ) -> Result<(Vec<PlannedTopic>, Vec<RestoredTopic>), ApiError> {
     let (state, groups) = (&found.chosen.state, count_groups(draft, found, goal, restore));
     let age_ms = draft.asker.wall_ms.saturating_sub(state.head().time_ms);
-    let may_keep = expect_records_kept(draft.image).is_ok();
+    let cure = expiring_topic(draft.image).map(|(_, cure)| cure);
     let (mut shown, mut topics) = (Vec::new(), Vec::new());
     for (id, name) in &found.names {
         let extents: Vec<&Extent> = goal.extents_of(*id).collect();
@@ -161,7 +167,7 @@ fn describe(
         if keeps_records {
             configs.insert(RETENTION.to_owned(), "-1".to_owned());
         } else if records > 0 {
-            warn_of_retention(draft, name, &configs, age_ms, may_keep);
+            warn_of_retention(draft, name, &configs, age_ms, cure);
         }
         let factor = draft.brokers.factor(topic, &configs, &draft.settings);
         if factor.replicas != topic.replicas {
@@ -269,7 +275,7 @@ fn configs(draft: &mut Draft<'_>, topic: &CatalogTopic, name: &str) -> Values {
     own
 }
 
-fn warn_of_retention(draft: &mut Draft<'_>, name: &str, configs: &Values, age_ms: u64, may_keep: bool) {
+fn warn_of_retention(draft: &mut Draft<'_>, name: &str, configs: &Values, age_ms: u64, cure: Option<&str>) {
     // A topic that the restore under way has created keeps the configs that it has.
     let image = draft.image;
     let created = image.topics.by_name(name).filter(|topic| image.backup.is_restoring(topic.id));
@@ -284,11 +290,7 @@ fn warn_of_retention(draft: &mut Draft<'_>, name: &str, configs: &Values, age_ms
     } else {
         return;
     };
-    let cure = match created {
-        Some(topic) if !has_own_retention(image, topic.id) => KEEP_BY_CLUSTER,
-        None if may_keep => "--keep-records prevents that",
-        _ => KEEP_BY_TOPIC,
-    };
+    let cure = cure.unwrap_or(if created.is_some() { KEEP_BY_CLUSTER } else { "--keep-records prevents that" });
     draft.report.warn_of(name, &format!("{what}; {cure}"));
 }
 

@@ -143,11 +143,35 @@ fn a_continued_restore_recommends_the_clusters_retention_unless_a_topic_has_its_
         let response = world.plan(&whole()).unwrap().response();
         assert!(warns(&response, cure) && !warns(&response, "--keep-records prevents that"), "{response:?}");
         assert!(world.refusal(&keeping).message.contains(cure));
+        assert_eq!(warns(&response, "and continue with --keep-records"), !has_own);
 
         world.site.0.lock().set(ConfigResource::Cluster, "retention.ms", "-1");
         assert_eq!(warns(&world.plan(&whole()).unwrap().response(), "will delete all restored records"), has_own);
         assert_eq!(world.plan(&keeping).is_err(), has_own);
     }
+}
+
+#[test]
+fn the_clusters_retention_also_saves_a_topic_that_the_restore_has_yet_to_create() {
+    let mut world = World::new(3);
+    world.back_up_settings(&[("num.partitions", "6")]);
+    // Its configs make it too large to share a command.
+    world.scribe.create_topic(2, "wide", 1);
+    let padding = format!("{}1", " ".repeat(200_000));
+    world.scribe.catalog.topics[1].configs = entries(&[("segment.jitter.ms", &padding)]);
+    world.scribe.produce(partition(2, 0), 10);
+    world.round();
+    world.asker.wall_ms = 8 * 86_400_000;
+    world.site.0.lock().changes_max = Some(2);
+    world.restore(&whole()).unwrap_err();
+    world.site.0.lock().changes_max = None;
+    assert_eq!(world.image().backup.restoring.size(), 1);
+    let response = world.plan(&whole()).unwrap().response();
+    assert!(warns(&response, "and continue with --keep-records") && !warns(&response, "begin again"), "{response:?}");
+
+    world.site.0.lock().set(ConfigResource::Cluster, "retention.ms", "-1");
+    assert!(world.restore(&RestoreBackupRequest { keep_records: true, ..whole() }).unwrap().is_continued);
+    assert_eq!([1, 2].map(|topic| world.image().topic_config(id(topic)).retention_ms), [None; 2]);
 }
 
 #[test]
