@@ -142,7 +142,11 @@ impl Copying {
         };
         let mut cut = match response.cut.ok_or(response.no_cut).and_then(read) {
             Ok(cut) => cut,
-            Err(why) => return self.no_cut.note(cx.now, shortened(&why)),
+            Err(why) => {
+                // Kafka may have moved unseen. It refuses a cut, for one, while a transaction has offsets pending.
+                self.standstill = None;
+                return self.no_cut.note(cx.now, shortened(&why));
+            }
         };
         match &cut.why_partial {
             Some(why) => self.no_cut.note(cx.now, why.clone()),

@@ -334,6 +334,9 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, role: &Role, request: &SwitchLink
     }
     switch.report.warnings.extend(check_own_commits(cx, shared, role, request.keep_all)?);
     switch.report.warnings.extend(delayed_changes(cx, role, false));
+    if is_kafka(link) {
+        switch.report.warnings.extend(unlisted_groups(link, shared, role));
+    }
     if role.catalog().is_some_and(|catalog| !catalog.groups_unchecked.is_empty()) {
         let warning = "the offsets of some groups may be older than the cut, because the link's login could not see whether all of \
                        Kafka's __consumer_offsets was online";

@@ -3,7 +3,7 @@
 use protocol::error::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::metadata::features::Feature;
-use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, Stopping};
+use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, Stopping, TakingOver};
 use protocol::metadata::links::{Link, Terms};
 use protocol::metadata::names::coordinator_index;
 use protocol::metadata::record::{ConfigResource, Fact, TopicLinked, TopicUndeleted};
@@ -978,6 +978,37 @@ fn a_switchover_from_kafka_needs_it_to_stand_still_and_says_what_has_moved() {
     world.restart(1);
     world.run(20_000);
     assert!(world.takes_writes(1) && world.problems(1).is_empty());
+}
+
+#[test]
+fn a_switchover_waits_for_a_new_standstill_once_kafka_has_refused_a_cut() {
+    let mut world = from_kafka();
+    world.stalled.insert(orders(0));
+    world.run(200);
+    world.is_producing = false;
+    world.switch(1, Switchover).unwrap();
+    // Kafka stands still for long enough, but the mirror lacks the last records.
+    world.run(5_000);
+    world.no_cut = "group shop.billing has offsets in an open transaction";
+    world.run(1_000);
+    world.stalled.clear();
+    world.run(2_000);
+    assert_eq!(world.sites[1].state(), Some(TakingOver));
+    world.no_cut = "";
+    assert!(world.run_until(6_000, |world| world.takes_writes(1)) >= 3_000);
+}
+
+#[test]
+fn a_failover_names_a_group_that_kafka_no_longer_shows() {
+    for is_hidden in [false, true] {
+        let mut world = from_kafka();
+        world.is_producing = false;
+        world.sites[0].groups.retain(|_| !is_hidden);
+        world.run(3_000);
+        world.is_disconnected = true;
+        let warnings = world.switch(1, Failover).unwrap().warnings.concat();
+        assert_eq!(warnings.contains("offsets in linked topics for group shop.billing"), is_hidden, "{warnings}");
+    }
 }
 
 #[test]

@@ -68,6 +68,8 @@ pub(super) struct World {
     pub(super) is_kafka: bool,
     /// What Kafka's catalog has in the field of this name.
     pub(super) groups_unchecked: &'static str,
+    /// Why Kafka gives no cut. Empty: it gives one.
+    pub(super) no_cut: &'static str,
     pub(super) is_producing: bool,
     /// False: the owner runs a release without `cut.order`.
     pub(super) orders_cuts: bool,
@@ -108,6 +110,7 @@ impl World {
             refuses_calls: false,
             is_kafka: false,
             groups_unchecked: "",
+            no_cut: "",
             is_producing: true,
             orders_cuts: true,
             judges_offers: true,
@@ -279,7 +282,8 @@ impl World {
             Cut { id, topics: source.ends(&[orders(0), orders(1)]), groups: source.groups.clone(), ..Cut::default() };
         SyncResponse {
             identity: Some(self.identity(0)),
-            cut: request.wants_cut.then_some(cut),
+            cut: (request.wants_cut && self.no_cut.is_empty()).then_some(cut),
+            no_cut: self.no_cut.to_owned(),
             catalog: (catalog.hash != request.catalog_hash).then_some(catalog),
             ..SyncResponse::default()
         }
