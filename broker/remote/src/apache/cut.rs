@@ -80,15 +80,11 @@ async fn ask(pool: &Pool, survey: &Survey, orders: &Orders, is_switching: bool) 
         calls::at(pool, &survey.informant, by_id),
     );
     let topics = topics.map_err(|error| error.message)?;
-    Ok(Answers {
-        offsets,
-        starts,
-        high_watermarks,
-        last_stable: last_stable?,
-        log_ends,
-        transactions: transactions?,
-        topics,
-    })
+    let transactions = transactions?;
+    if is_switching {
+        ends::check_transactions(&transactions)?;
+    }
+    Ok(Answers { offsets, starts, high_watermarks, last_stable: last_stable?, log_ends, transactions, topics })
 }
 
 async fn high_watermarks(pool: &Pool, survey: &Survey, orders: &Orders) -> Result<Marks, String> {

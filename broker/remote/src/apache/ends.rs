@@ -104,6 +104,16 @@ pub(super) fn list_transactions(layout: &Layout, terms: &Terms) -> Vec<(i32, Lis
     brokers.map(|broker| (*broker, request.clone())).collect()
 }
 
+/// Fails if a coordinator cannot list its transactions yet. It may have commits to finish that no partition shows. Other errors pass,
+/// because services that only imitate Kafka may never list any.
+pub(super) fn check_transactions(answers: &[(i32, ListTransactionsResponse)]) -> Result<(), String> {
+    let unready = [KafkaError::CoordinatorLoadInProgress.code(), KafkaError::CoordinatorNotAvailable.code()];
+    let Some((broker, answer)) = answers.iter().find(|(_, answer)| unready.contains(&answer.error_code)) else {
+        return Ok(());
+    };
+    Err(format!("Kafka's broker {broker} does not list its transactions: {}", code_name(answer.error_code)))
+}
+
 /// What Kafka has answered, in the order in which it was asked.
 #[derive(Debug, Default)]
 pub(super) struct Answers {

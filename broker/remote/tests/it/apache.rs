@@ -146,6 +146,23 @@ async fn a_switchover_sees_open_transactions_unreplicated_records_and_new_topics
 }
 
 #[tokio::test]
+async fn a_coordinator_that_cannot_list_its_transactions_stops_only_a_switchover() {
+    let (mock, remotes) = kafka().await;
+    let loading = KafkaError::CoordinatorLoadInProgress.code();
+    for (state, error, has_cut) in
+        [("mirroring", loading, true), ("taking-over", loading, false), ("taking-over", 0, true)]
+    {
+        mock.state.lock().coordinator_error = error;
+        let mut request = request(state);
+        let transactional_ids = vec!["shop.*".to_owned()];
+        request.link.as_mut().expect("it has one").terms = Some(LinkTerms { transactional_ids, ..terms() });
+        let response = sync(&remotes, request).await;
+        assert_eq!(response.cut.is_some(), has_cut, "{response:?}");
+        assert_eq!(response.no_cut.contains("does not list its transactions"), !has_cut, "{response:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_lost_permission_deletes_nothing_and_stops_cuts() {
     let (mock, remotes) = kafka().await;
     sync(&remotes, request("mirroring")).await;

@@ -61,7 +61,7 @@ pub(crate) struct State {
     pub(crate) topics: BTreeMap<&'static str, Topic>,
     /// Type, and offset in every topic.
     pub(crate) groups: BTreeMap<&'static str, (&'static str, i64)>,
-    /// The error for every group whose coordinator is looked up.
+    /// The error for every group whose coordinator is looked up, and for the list of transactions.
     pub(crate) coordinator_error: i16,
     /// One of the 50 partitions of `__consumer_offsets` that has no leader.
     pub(crate) offline_coordinator: Option<u32>,
@@ -165,6 +165,10 @@ impl State {
             ListOffsetsRequest::KEY => reply(frame, |asked: ListOffsetsRequest| self.list_offsets(&asked)),
             OffsetFetchRequest::KEY => reply(frame, |asked: OffsetFetchRequest| self.fetch_offsets(&asked)),
             ListGroupsRequest::KEY => reply(frame, |_: ListGroupsRequest| self.list_groups()),
+            ListTransactionsRequest::KEY => reply(frame, |_: ListTransactionsRequest| ListTransactionsResponse {
+                error_code: self.coordinator_error,
+                ..Default::default()
+            }),
             FindCoordinatorRequest::KEY => reply(frame, |asked: FindCoordinatorRequest| self.find_coordinators(asked)),
             DescribeConfigsRequest::KEY => reply(frame, |asked: DescribeConfigsRequest| self.configs(asked)),
             DescribeAclsRequest::KEY => reply(frame, |_: DescribeAclsRequest| acls(error_code)),
