@@ -237,6 +237,7 @@ impl Group {
                 offsets: some.iter().map(offset).collect(),
                 sequence: self.sequence.fetch_add(1, Ordering::Relaxed),
             };
+            shared.state.lock().group.progress.sending(some);
             first_refusal(self.coordinator.ask(&request, Node::commit).await?.refused)?;
             shared.state.lock().group.progress.committed(some);
         }

@@ -375,6 +375,16 @@ impl Progress {
         wanted.map(|(key, owned)| AssignedPartition { topic_id: owned.topic_id, key: key.clone() }).collect()
     }
 
+    /// A commit of these offsets is about to be sent. It can take effect even if it fails or is cancelled, so the group's offsets are
+    /// unknown until it has succeeded.
+    pub(super) fn sending(&mut self, done: &[OffsetToCommit]) {
+        for OffsetToCommit { key, topic_id, .. } in done {
+            if let Some(owned) = self.owned.get_mut(key).filter(|owned| owned.topic_id == *topic_id) {
+                owned.committed = None;
+            }
+        }
+    }
+
     /// Records that these offsets were committed.
     pub(super) fn committed(&mut self, done: &[OffsetToCommit]) {
         for OffsetToCommit { key, topic_id, reached } in done {
@@ -510,6 +520,22 @@ mod tests {
         progress.seek(&key(0), &positions);
         positions.resume(key(0), Reached { offset: 5, epoch: None });
         assert_eq!(offsets(&progress, &positions), [(0, 5)]);
+    }
+
+    #[test]
+    fn a_seek_back_is_committed_after_a_commit_without_an_answer() {
+        let (mut progress, mut positions) = holding();
+        progress.begin_commit();
+        assert_eq!(offsets(&progress, &positions), [(0, 6)]);
+        let unanswered = progress.uncommitted(&positions);
+        progress.sending(&unanswered);
+        progress.seek(&key(0), &positions);
+        positions.seek(key(0), crate::Start::Offset(5));
+        assert_eq!(offsets(&progress, &positions), [(0, 5)], "the group may be at 6");
+        let answered = progress.uncommitted(&positions);
+        progress.sending(&answered);
+        progress.committed(&answered);
+        assert!(offsets(&progress, &positions).is_empty());
     }
 
     #[test]
