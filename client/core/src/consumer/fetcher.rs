@@ -76,6 +76,13 @@ impl State {
         (next.or_else(|| self.group.take_failure().map(Err)), has_room)
     }
 
+    /// The leader to ask for a partition. A group's partition has none while the routing and the assignment disagree about the topic's
+    /// id, because the offsets of one topic would be used for the other.
+    fn leader(&self, routes: &Routes, key: &Key) -> Option<Leader> {
+        let leader = routes.leader(&key.topic, key.partition)?;
+        (!self.group.progress.is_of_other_topic(key, leader.topic_id)).then_some(leader)
+    }
+
     /// Reads partitions that were added to `whole_topics` from their first record, unless the application has assigned them itself.
     pub(super) fn add_new_partitions(&mut self, routes: &Routes) {
         for (topic, known) in &mut self.whole_topics {
@@ -161,7 +168,7 @@ impl Fetcher {
         let mut state = self.shared.state.lock();
         state.add_new_partitions(&routes);
         for work in state.positions.work(now) {
-            let Some(leader) = routes.leader(&work.key.topic, work.key.partition) else {
+            let Some(leader) = state.leader(&routes, &work.key) else {
                 // A new topic of this name may lack the partition, which then never gets a leader.
                 if routes.topic(&work.key.topic).is_some_and(|topic| state.positions.stop_if_replaced(&work, topic.id))
                 {
@@ -499,6 +506,20 @@ mod tests {
     use super::*;
     use crate::consumer::positions::tests::settings;
     use crate::routing::tests::answer;
+
+    #[test]
+    fn a_member_reads_only_the_topic_that_its_group_has_assigned() {
+        let mut routes = Routes::new();
+        routes.apply(answer(1, &[(1, 1); 4])).expect("well formed");
+        let key = Key { topic: "t".into(), partition: 0 };
+        let (positions, whole_topics) = (Positions::new(settings(), 1), BTreeMap::new());
+        let mut state = State { positions, whole_topics, group: GroupState::default(), waker: None, closed: false };
+        let routed = state.leader(&routes, &key).expect("without a group, the name decides").topic_id;
+        state.group.progress.begin(key.clone(), uuid::Uuid::from_u128(!routed.as_u128()), Some(100));
+        assert!(state.leader(&routes, &key).is_none(), "offset 100 belongs to another topic");
+        state.group.progress.begin(key.clone(), routed, None);
+        assert!(state.leader(&routes, &key).is_some());
+    }
 
     #[test]
     fn a_new_partition_that_the_application_has_assigned_keeps_its_position() {

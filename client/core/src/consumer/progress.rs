@@ -207,6 +207,11 @@ impl Progress {
         }
     }
 
+    /// Whether the group has assigned this partition in a topic of the same name, but with another id.
+    pub(super) fn is_of_other_topic(&self, key: &Key, topic_id: Uuid) -> bool {
+        self.owned.get(key).is_some_and(|owned| owned.topic_id != topic_id)
+    }
+
     /// All partitions that are read for the group.
     pub(super) fn keys(&self) -> Vec<Key> {
         self.owned.keys().cloned().collect()
