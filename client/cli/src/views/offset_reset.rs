@@ -85,6 +85,13 @@ pub struct LogBounds {
     pub at_time: Option<u64>,
 }
 
+impl LogBounds {
+    /// `at_time` was looked up after `end`, so it can show that the log has grown.
+    fn new(start: u64, end: u64, at_time: Option<u64>) -> Self {
+        Self { start, end: end.max(at_time.unwrap_or(0)), at_time }
+    }
+}
+
 impl OffsetChange {
     pub fn new(
         target: &Target,
@@ -155,18 +162,19 @@ async fn bounds(
     target: &Target,
 ) -> Result<BTreeMap<u32, LogBounds>, Error> {
     let starts = consumer.offsets(topic, partitions, Start::Earliest).await?.found;
-    let at_time = match target {
-        Target::Start(time @ Start::Time(_)) => consumer.current_offsets(topic, partitions, *time).await?.found,
-        _ => BTreeMap::new(),
-    };
     let ends = match target {
         Target::Start(Start::Earliest) => consumer.offsets(topic, partitions, Start::Latest).await?.found,
         // A group that was reset to the end of a replaced leader would read records again.
         _ => consumer.current_offsets(topic, partitions, Start::Latest).await?.found,
     };
+    // After the ends, or a record that is written between the two lookups would be skipped.
+    let at_time = match target {
+        Target::Start(time @ Start::Time(_)) => consumer.current_offsets(topic, partitions, *time).await?.found,
+        _ => BTreeMap::new(),
+    };
     let bounds = |(partition, end): (u32, Option<u64>)| {
         let (start, end) = (starts.get(&partition).copied().flatten().unwrap_or_default(), end.unwrap_or_default());
-        (partition, LogBounds { start, end, at_time: at_time.get(&partition).copied().flatten() })
+        (partition, LogBounds::new(start, end, at_time.get(&partition).copied().flatten()))
     };
     Ok(ends.into_iter().map(bounds).collect())
 }
@@ -195,6 +203,15 @@ mod tests {
         assert_eq!(new_offset(Target::Offsets([(at("t", 0), 77)].into()), Some(60)), 77);
         let uncommitted = OffsetChange::new(&Target::Shift(1), "t", 0, None, LOG);
         assert!(matches!(uncommitted, Err(PlanError::NothingToShift { .. })));
+    }
+
+    #[test]
+    fn a_record_that_is_written_after_the_lookup_of_the_end_is_the_target_of_a_time() {
+        let target = Target::Start(Start::Time(5));
+        for (at_time, expected) in [(None, 100), (Some(103), 103)] {
+            let change = OffsetChange::new(&target, "t", 0, None, LogBounds::new(10, 100, at_time));
+            assert_eq!(change.expect("the target is valid").new_offset, expected);
+        }
     }
 
     #[test]
