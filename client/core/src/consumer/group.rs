@@ -75,13 +75,17 @@ const STATIC_LEAVE_EPOCH: i32 = -2;
 pub(super) struct GroupState {
     pub(super) progress: Progress,
     joined: Option<Joined>,
+    /// The task of the previous group, until it is known to have ended.
+    leaving: Arc<tokio::sync::Mutex<Option<MemberTask>>>,
     /// The error that ended the membership, until it is returned to the application.
     failure: Option<Error>,
 }
 
+type MemberTask = JoinHandle<Result<(), Error>>;
+
 struct Joined {
     group: Arc<Group>,
-    task: JoinHandle<Result<(), Error>>,
+    task: MemberTask,
 }
 
 impl GroupState {
@@ -142,10 +146,22 @@ pub(super) struct Group {
 
 /// Leaves the group, if the consumer is in one. With automatic commits, commits what the application is done with.
 pub(super) async fn leave(shared: &ConsumerInner) -> Result<(), Error> {
+    let leaving = shared.state.lock().group.leaving.clone();
+    let mut leaving = leaving.lock().await;
     let joined = shared.state.lock().group.joined.take();
-    let Some(Joined { group, task }) = joined else { return Ok(()) };
-    group.request_leave();
-    task.await.unwrap_or(Err(Error::Closed))
+    if let Some(Joined { group, task }) = joined {
+        group.request_leave();
+        *leaving = Some(task);
+    }
+    wait_for_end(&mut leaving).await
+}
+
+/// If this is cancelled, the task stays for the next call. Until it ends, it commits and drops whatever partitions the consumer has.
+async fn wait_for_end(leaving: &mut Option<MemberTask>) -> Result<(), Error> {
+    let Some(task) = leaving.as_mut() else { return Ok(()) };
+    let outcome = task.await;
+    *leaving = None;
+    outcome.unwrap_or(Err(Error::Closed))
 }
 
 fn refused(request: &'static str, error: ApiError) -> Error {
@@ -418,4 +434,18 @@ fn starting_points(
         (part, reached)
     };
     Ok(parts.into_iter().map(begin).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[tokio::test]
+    async fn the_task_of_a_cancelled_leave_is_awaited_by_the_next() {
+        let mut leaving: Option<MemberTask> = Some(tokio::spawn(async { Err(Error::NoGroup) }));
+        assert!(wait_for_end(&mut leaving).now_or_never().is_none(), "the task has not run yet");
+        assert!(matches!(wait_for_end(&mut leaving).await, Err(Error::NoGroup)));
+        assert!(wait_for_end(&mut leaving).await.is_ok());
+    }
 }
