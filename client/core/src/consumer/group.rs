@@ -209,13 +209,23 @@ impl Group {
     }
 
     /// Commits what the application is done with. Errors: a refusal that no retry can change, or no success within `request.timeout.ms`.
-    pub(super) async fn commit(&self, shared: &ConsumerInner) -> Result<(), Error> {
+    async fn commit(&self, shared: &ConsumerInner) -> Result<(), Error> {
+        self.commit_with_retries(shared, false).await
+    }
+
+    /// Like [`Group::commit`], but also waits for the offsets of seeks. The other partitions are committed first.
+    pub(super) async fn commit_all(&self, shared: &ConsumerInner) -> Result<(), Error> {
+        self.commit_with_retries(shared, true).await
+    }
+
+    async fn commit_with_retries(&self, shared: &ConsumerInner, awaits_seeks: bool) -> Result<(), Error> {
         let _one_at_a_time = self.committing.lock().await;
         let (clock, config) = (shared.cluster.clock(), shared.cluster.config());
         let (begun, mut dice, mut attempt) = (clock.now(), Dice::new(machine::random()), 0);
         loop {
-            let (member_epoch, done) = self.uncommitted(shared);
-            let Err(error) = self.commit_offsets(shared, member_epoch, &done).await else { return Ok(()) };
+            let (member_epoch, done, unresolved) = self.uncommitted(shared);
+            let outcome = self.commit_offsets(shared, member_epoch, &done).await;
+            let Some(error) = outcome.err().or(unresolved.filter(|_| awaits_seeks)) else { return Ok(()) };
             attempt += 1;
             if error.code.next() == Next::GiveUp {
                 return Err(refused("commit", error));
@@ -231,11 +241,15 @@ impl Group {
     }
 
     /// The offsets to commit, and a member epoch in which this member owned their partitions. The coordinator uses the epoch to
-    /// reject the commit if a partition has been reassigned since.
-    fn uncommitted(&self, shared: &ConsumerInner) -> (i32, Vec<OffsetToCommit>) {
+    /// reject the commit if a partition has been reassigned since. The error, which is retriable, says that an offset is still missing.
+    fn uncommitted(&self, shared: &ConsumerInner) -> (i32, Vec<OffsetToCommit>, Option<ApiError>) {
         let member_epoch = self.epoch.load(Ordering::Acquire);
         let state = shared.state.lock();
-        (member_epoch, state.group.progress.uncommitted(&state.positions))
+        let unresolved = state.group.progress.unresolved(&state.positions).map(|Key { topic, partition }| {
+            let text = format!("{topic}/{partition}: the offset to continue at is not known yet");
+            ApiError::new(ErrorCode::OffsetNotAvailable, text)
+        });
+        (member_epoch, state.group.progress.uncommitted(&state.positions), unresolved)
     }
 
     async fn commit_offsets(
@@ -277,10 +291,13 @@ impl Group {
             state.group.progress.replays(&state.positions)
         };
         self.commit_offsets(shared, member_epoch, &replays).await?;
-        let (member_epoch, done) = self.uncommitted(shared);
+        let (member_epoch, done, unresolved) = self.uncommitted(shared);
         // Losing a partition after this check is harmless: its new owner waits for the transaction's outcome before it reads.
         if shared.state.lock().group.progress.has_lost_input() {
             return Ok(Err(Error::InputLost));
+        }
+        if let Some(error) = unresolved {
+            return Err(error);
         }
         if !done.is_empty() {
             mark_open();

@@ -128,13 +128,14 @@ impl Consumer {
     }
 
     /// Commits the positions in the partitions that this group member owns. Every record that was returned so far counts as processed.
-    /// As in Kafka, partitions that it has handed over in a rebalance are left out.
+    /// As in Kafka, partitions that it has handed over in a rebalance are left out. After a [seek](Consumer::seek), it waits until
+    /// the new offset is known.
     ///
     /// Errors: [`Error::NoGroup`]; no success within `request.timeout.ms`; the code `UnknownMember` if the member was removed from the
     /// group with uncommitted records, even if it has rejoined. Those records are read again. Keep reading, and commits succeed again.
     pub async fn commit(&self) -> Result<(), Error> {
         let group = self.begin_commit().ok_or(Error::NoGroup)?;
-        let outcome = group.commit(&self.shared).await;
+        let outcome = group.commit_all(&self.shared).await;
         let mut state = self.shared.state.lock();
         let state = &mut *state;
         state.group.delivered(None);

@@ -261,6 +261,18 @@ impl Progress {
         self.owned.iter().filter_map(done).collect()
     }
 
+    /// A partition that a commit would leave out because its offset is still being looked up, although it has a seek or input to commit.
+    /// The lookup of a stopped partition never ends, so only a transaction with input from it must not commit.
+    pub(super) fn unresolved(&self, positions: &Positions) -> Option<Key> {
+        let is_unresolved = |key: &Key, owned: &Owned| {
+            let has_input = owned.input.held || owned.input.read;
+            let is_due =
+                if positions.is_stopped(key) { has_input && self.in_transaction } else { has_input || owned.is_sought };
+            is_due && owned.rewind.is_none() && positions.marks(key).is_some() && positions.position(key).is_none()
+        };
+        self.owned.iter().find(|(key, owned)| is_unresolved(key, owned)).map(|(key, _)| key.clone())
+    }
+
     /// The application commits, so the record in progress counts as processed.
     pub(super) fn begin_commit(&mut self) {
         self.is_committing = true;
@@ -541,6 +553,23 @@ mod tests {
         progress.sending(&answered);
         progress.committed(&answered);
         assert!(offsets(&progress, &positions).is_empty());
+    }
+
+    #[test]
+    fn a_commit_waits_for_the_offset_of_a_seek_but_not_for_that_of_a_new_partition() {
+        let (mut progress, mut positions) = holding();
+        progress.begin(key(1), Uuid::nil(), None);
+        positions.seek(key(1), crate::Start::Latest);
+        assert_eq!(progress.unresolved(&positions), None);
+        progress.seek(&key(0), &positions);
+        positions.seek(key(0), crate::Start::Latest);
+        assert_eq!(progress.unresolved(&positions), Some(key(0)));
+        positions.stop(&key(0));
+        assert_eq!(progress.unresolved(&positions), None, "no offset will come");
+        progress.begin_transaction();
+        assert_eq!(progress.unresolved(&positions), Some(key(0)), "record 5 would count twice");
+        positions.resume(key(0), Reached { offset: 9, epoch: None });
+        assert_eq!(progress.unresolved(&positions), None);
     }
 
     #[test]
