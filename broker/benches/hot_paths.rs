@@ -160,6 +160,7 @@ impl Leader {
             sequence: None,
             append_time_ms: None,
             objection: None,
+            is_by_id: false,
             transaction: None,
         }));
         self.step(Input::Appended);

@@ -81,6 +81,7 @@ pub fn produce(request: data::ProduceRequest, ours: Uuid) -> Result<Produce, Api
         at: partition(&request.topic_id, request.partition)?,
         acks,
         timeout_ms: request.timeout_ms.into(),
+        is_by_id: true,
         batch: request.batch,
     })
 }

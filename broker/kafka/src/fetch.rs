@@ -364,8 +364,15 @@ mod tests {
                     continue;
                 }
                 Request::AboutProducers(ProducersOrder::Deleted { start, reply, .. }) => {
-                    let sequence =
-                        Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 0, is_append_time: false };
+                    let sequence = Sequence {
+                        producer: 7,
+                        epoch: 0,
+                        first: 0,
+                        last: 0,
+                        max_timestamp: 0,
+                        is_append_time: false,
+                        checksum: 0,
+                    };
                     let batches = vec![StoredBatch { sequence, base: 0, end: start }; limits::DELETED_BATCHES_MAX];
                     reply.send(Some(batches)).expect("it is waited for");
                     continue;

@@ -112,5 +112,5 @@ pub const JOIN_HELD_MS_MAX: u64 = 5_000;
 /// Pause before such a join is tried again, ms: as long as the shortest pause of Kafka's clients.
 pub(crate) const JOIN_RETRY_MS: u64 = 100;
 
-/// Deleted batches beyond which a fetch response lists those of no further partition, 45 bytes each. The mirror asks again for the rest.
+/// Deleted batches beyond which a fetch response lists those of no further partition, 49 bytes each. The mirror asks again for the rest.
 pub(crate) const DELETED_BATCHES_MAX: usize = 65_536;

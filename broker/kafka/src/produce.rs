@@ -198,7 +198,7 @@ fn take_apart(
                 let is_sound = acks.clone().and_then(|acks| check_format(&records).map(|()| acks));
                 let acks = is_sound.map_err(|error| caller.hide(&image, topic, error))?;
                 let batch = kept(records, request_bytes);
-                Ok(Produce { at, acks, timeout_ms, leader_epoch: None, batch })
+                Ok(Produce { at, acks, timeout_ms, leader_epoch: None, is_by_id: !is_named, batch })
             };
             batches.push((tag(topic_place, place), found.clone().and_then(batch)));
             let index = partition.index;

@@ -149,6 +149,7 @@ fn deleted_batch(told: &FetchResponseDeletedBatch) -> Option<StoredBatch> {
         last: told.last_sequence,
         max_timestamp: told.max_timestamp,
         is_append_time: told.is_append_time,
+        checksum: told.checksum.cast_unsigned(),
     };
     let (base, end): (u64, u64) = (known(told.base_offset)?, known(told.end_offset)?);
     let is_possible =

@@ -7,11 +7,12 @@
 pub mod aborted;
 pub(crate) mod eviction;
 mod foreign;
+mod renamed;
 pub(crate) mod request;
 pub mod transactions;
 
 use crate::limits::{PRODUCER_BATCHES, PRODUCER_IDLE_MS, PRODUCER_REFUSED_MS, PRODUCERS_MAX};
-use protocol::batch::Header;
+use protocol::batch::{Header, checksum_with_append_time};
 use protocol::error::ErrorCode;
 use protocol::ids::Millis;
 use std::cmp::Ordering;
@@ -34,6 +35,8 @@ pub struct Sequence {
     pub max_timestamp: i64,
     /// Whether `max_timestamp` is the leader's LogAppendTime.
     pub is_append_time: bool,
+    /// The checksum in the batch's header. 0 if the batch is only known from a snapshot of release 0.3 or earlier.
+    pub checksum: u32,
 }
 
 /// The sequence number `records` records later, with wraparound.
@@ -57,12 +60,16 @@ impl Sequence {
             last: later(first, header.last_offset_delta),
             max_timestamp: header.max_timestamp,
             is_append_time: header.attributes.is_log_append_time(),
+            checksum: header.crc,
         })
     }
 
-    /// Applies the leader's LogAppendTime. With None, the records keep their own timestamps.
-    pub(crate) fn appended_at(self, time_ms: Option<i64>) -> Self {
-        time_ms.map_or(self, |time| Self { max_timestamp: time, is_append_time: true, ..self })
+    /// Applies the leader's LogAppendTime to a batch of this size. With None, the records keep their own timestamps.
+    pub(crate) fn appended_at(self, time_ms: Option<i64>, bytes: u32) -> Self {
+        let Some(time) = time_ms else { return self };
+        let checksum =
+            checksum_with_append_time(self.checksum, bytes as usize, self.is_append_time, self.max_timestamp, time);
+        Self { max_timestamp: time, is_append_time: true, checksum, ..self }
     }
 }
 
@@ -124,7 +131,7 @@ struct Producer {
     /// Its last batches, in order, and the one before them. A truncation can take all that were in flight, and that one then has to
     /// show where the producer goes on.
     batches: VecDeque<StoredBatch>,
-    /// The earliest batch that was refused since its last one, if that is foreign.
+    /// The earliest batch that was refused since its last one, if that is foreign or from before a rename.
     resending: Option<foreign::Resending>,
 }
 
@@ -317,7 +324,7 @@ mod tests {
 
     fn sequence(producer: i64, epoch: i16, first: i32, records: u32) -> Sequence {
         let last = later(first, records - 1);
-        Sequence { producer, epoch, first, last, max_timestamp: 5, is_append_time: false }
+        Sequence { producer, epoch, first, last, max_timestamp: 5, is_append_time: false, checksum: 0 }
     }
 
     fn stored(sequence: Sequence, base: u64) -> StoredBatch {

@@ -29,6 +29,7 @@ pub async fn append(context: &Context, partition: u32, lines: &[String]) -> Resu
     }
     let batch = Bytes::from(builder.build().map_err(|error| refusal(&error))?);
     let at = TopicPartition { topic, partition };
-    let request = Produce { at, acks: Acks::All, timeout_ms: AUDIT_APPEND_MS, leader_epoch: None, batch };
+    let request =
+        Produce { at, acks: Acks::All, timeout_ms: AUDIT_APPEND_MS, leader_epoch: None, is_by_id: false, batch };
     produce_own(context, request).await?.base_offset.map(drop)
 }

@@ -51,7 +51,7 @@ impl PartitionLog {
 impl CoordinatorLog for PartitionLog {
     async fn append(&self, batch: Bytes) -> Result<Appended, ApiError> {
         let (at, leader_epoch, timeout_ms) = (self.at, Some(self.epoch), limits::APPEND_TIMEOUT_MS);
-        let request = Produce { at, acks: Acks::All, timeout_ms, leader_epoch, batch };
+        let request = Produce { at, acks: Acks::All, timeout_ms, leader_epoch, is_by_id: false, batch };
         let produced = produce::produce_own(&self.context, request).await?;
         let log_start = produced.state.map_or(0, |state| state.log_start);
         Ok(Appended { base: produced.base_offset?, log_start })

@@ -38,6 +38,8 @@ pub struct Produce {
     pub timeout_ms: Millis,
     /// The leader epoch that the client expects. None accepts any.
     pub leader_epoch: Option<LeaderEpoch>,
+    /// Whether the request has the topic's id, and not its name.
+    pub is_by_id: bool,
     /// The batch. The leader writes offset and epoch into it, without a copy if nobody else holds its memory.
     pub batch: Bytes,
 }
@@ -96,7 +98,7 @@ pub(crate) async fn append(
     transaction: Option<TransactionBatch>,
     reply: ProduceReply,
 ) {
-    let Produce { at, acks, timeout_ms, leader_epoch, batch } = request;
+    let Produce { at, acks, timeout_ms, leader_epoch, is_by_id, batch } = request;
     let Examined { info, objection } = examined;
     // A batch that is larger than the budget takes all of it.
     let units = budget_units(
@@ -106,7 +108,8 @@ pub(crate) async fn append(
         return reply.refuse(stopping());
     };
     let deadline = clock::now() + timeout_ms.clamp(1, broker_engine::limits::PRODUCE_TIMEOUT_MS_MAX);
-    let append = Append { at, acks, deadline, leader_epoch, info, batch, transaction, objection, budget, reply };
+    let append =
+        Append { at, acks, deadline, leader_epoch, is_by_id, info, batch, transaction, objection, budget, reply };
     context.shards.of(at).request(Request::Append(append)).await;
 }
 
@@ -276,6 +279,7 @@ mod tests {
                 acks: Acks::All,
                 timeout_ms: 1,
                 leader_epoch: None,
+                is_by_id: false,
                 batch: batch.into(),
             };
 

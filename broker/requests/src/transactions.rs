@@ -304,7 +304,7 @@ pub(crate) async fn write_marker(
     let batch = markers::batch_of(&marker, context.wall.time().ms);
     let info = batch::check(&batch, &Limits::default(), Origin::Cluster).expect("`markers` builds sound batches");
     let (reply, answered) = ProduceReply::single();
-    let request = Produce { at, acks: Acks::All, timeout_ms, leader_epoch: None, batch };
+    let request = Produce { at, acks: Acks::All, timeout_ms, leader_epoch: None, is_by_id: false, batch };
     let transaction = TransactionBatch::Marker { marker, bumps_epoch };
     produce::append(context, request, Examined::sound(info), Some(transaction), reply).await;
     let unknown = |_| ApiError::new(ErrorCode::OutcomeUnknown, "the partition was closed before it answered");
@@ -368,7 +368,10 @@ mod tests {
         for partition in [0, 2] {
             let (reply, answered) = ProduceReply::single();
             let (at, batch) = (at(10, partition), batch_in_transaction().into());
-            batches.push((Produce { at, acks: Acks::All, timeout_ms: 1, leader_epoch: None, batch }, reply));
+            batches.push((
+                Produce { at, acks: Acks::All, timeout_ms: 1, leader_epoch: None, is_by_id: false, batch },
+                reply,
+            ));
             answers.push(answered);
         }
         let caller = Caller::client();

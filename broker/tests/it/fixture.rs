@@ -202,6 +202,7 @@ impl Fixture {
             sequence: None,
             append_time_ms: None,
             objection: None,
+            is_by_id: false,
             transaction: None,
         };
         self.partition.produce(request, bytes, self.now, &mut self.io);

@@ -1,6 +1,7 @@
 //! The idempotent producer of a core run. It has up to five batches of a partition in flight, and never gives one up.
 //!
-//! Each round stands for a new connection, on which it sends all unanswered batches of one partition in order.
+//! Each round stands for a new connection, on which it sends all unanswered batches of one partition in order. Like Kafka's
+//! clients, it numbers them by topic name, and so begins at 0 again when a topic was restored under another one.
 
 use super::laws::{Law, holds};
 use super::sometimes::Sometimes;
@@ -9,7 +10,7 @@ use super::wire::{Answer, Ask, Event, InTransaction, ToBroker};
 use super::world::World;
 use broker_replica::input::Acks;
 use protocol::error::ErrorCode;
-use protocol::ids::{LeaderEpoch, TopicPartition};
+use protocol::ids::{LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::features::Feature;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,21 +24,15 @@ const PRODUCER_ID: i64 = 7;
 struct Window {
     epoch: i16,
     sequence: i32,
-    batches: VecDeque<InTransaction>,
+    /// Each with the time at which it was made.
+    batches: VecDeque<(InTransaction, Millis)>,
     /// A value of the last batch that was acknowledged in this epoch.
     last_acked: Option<u64>,
-    /// That of the partition when the window was opened.
+    /// Stands for the name of the topic for which the batches are numbered.
     renamed_below: LeaderEpoch,
-}
-
-impl Window {
-    fn open(renamed_below: LeaderEpoch) -> Self {
-        Self { renamed_below, ..Self::default() }
-    }
-
-    fn precedes_rename(&self, renamed_below: LeaderEpoch) -> bool {
-        self.renamed_below != renamed_below
-    }
+    /// It has begun at 0 again under a new name, and nothing is acknowledged yet. The leader refuses that as out of order if a batch for
+    /// the old name has arrived after the rename.
+    may_collide: bool,
 }
 
 #[derive(Debug)]
@@ -70,12 +65,9 @@ impl World {
         let pause = self.rng.between(100, 400);
         self.after(pause, Event::Idempotent);
         let is_offered = self.quorum.image.cluster.allows(Feature::IdempotentProducers);
-        let Some((at, to)) = self.any_leader().filter(|_| is_offered) else { return Ok(()) };
-        if self.has_left(at) {
-            return Ok(());
-        }
+        let Some((at, to, renamed_below)) = self.any_leader().filter(|_| is_offered) else { return Ok(()) };
         let mut delay = 1;
-        for (place, batch) in self.fill_window(at).into_iter().enumerate() {
+        for (place, (batch, made_at)) in self.fill_window(at, renamed_below).into_iter().enumerate() {
             // The connection breaks.
             if self.rng.chance(5) || self.is_apart(0, to.id) {
                 break;
@@ -83,7 +75,7 @@ impl World {
             self.laws.observe(self.now, &Told::Asked { at, to: to.id, acks: Acks::All, values: &batch.values })?;
             (self.next_op, delay) = (self.next_op + 1, delay + self.rng.below(15));
             self.idempotent.sent.insert(self.next_op, Sent { at, batch: batch.clone(), was_oldest: place == 0 });
-            let ask = Ask::Idempotent { batch, patience: 1_200 };
+            let ask = Ask::Idempotent { batch, made_at: Some(made_at), patience: 1_200 };
             self.to_broker(to.id, to.life, delay, ToBroker::Ask { op: self.next_op, at, ask });
         }
         Ok(())
@@ -103,42 +95,36 @@ impl World {
 
     /// A partition that has to take a batch yet, and the sequence number of that.
     pub(super) fn unanswered_batch(&self) -> Option<(TopicPartition, i32)> {
-        let oldest = |at| Some((at, self.idempotent.windows.get(&at)?.batches.front()?.sequence));
-        self.partitions().into_iter().filter(|(at, _)| !self.has_left(*at)).find_map(|(at, _)| oldest(at))
+        let oldest = |at| Some((at, self.idempotent.windows.get(&at)?.batches.front()?.0.sequence));
+        self.partitions().into_iter().find_map(|(at, _)| oldest(at))
     }
 
-    /// Whether the topic was renamed since the window was opened, so that the partition no longer recognises its retries. A real client
-    /// begins at 0 under the new name. This one does not, since a batch that is still in flight could have the same numbers.
-    fn has_left(&self, at: TopicPartition) -> bool {
-        self.idempotent.windows.get(&at).is_some_and(|window| window.precedes_rename(self.renamed_below(at)))
-    }
-
-    fn renamed_below(&self, at: TopicPartition) -> LeaderEpoch {
-        self.quorum.image.links.foreign_log(at).renamed_below
-    }
-
-    /// The first partition of some topic with its leader, by the image of some broker.
-    fn any_leader(&mut self) -> Option<(TopicPartition, Who)> {
+    /// The first partition of some topic with its leader and the epoch of its last rename, by the image of some broker.
+    fn any_leader(&mut self) -> Option<(TopicPartition, Who, LeaderEpoch)> {
         let ids: Vec<_> = self.nodes.keys().copied().collect();
         let topics = self.plan.plain_topics();
         let (asked, planned) = (*self.rng.one_of(&ids), self.rng.one_of(&topics));
-        let topic = self.process(asked)?.image().topics.by_name(&planned.name).filter(|topic| !topic.is_internal())?;
+        let image = self.process(asked)?.image();
+        let topic = image.topics.by_name(&planned.name).filter(|topic| !topic.is_internal())?;
         let leader = self.process(topic.partition(0)?.leader?)?;
         let at = TopicPartition { topic: topic.id, partition: 0 };
-        // A leader that has missed a rename would write under the old name.
-        (leader.image().links.foreign_log(at).renamed_below == self.renamed_below(at)).then(|| (at, leader.who()))
+        Some((at, leader.who(), image.links.foreign_log(at).renamed_below))
     }
 
-    fn fill_window(&mut self, at: TopicPartition) -> VecDeque<InTransaction> {
+    fn fill_window(&mut self, at: TopicPartition, renamed_below: LeaderEpoch) -> VecDeque<(InTransaction, Millis)> {
         let mut huge = self.huge_batch();
-        let renamed_below = self.renamed_below(at);
-        let window = self.idempotent.windows.entry(at).or_insert_with(|| Window::open(renamed_below));
-        let wanted = if self.faults { self.rng.between(1, IN_FLIGHT_MAX) } else { 0 };
+        let window = self.idempotent.windows.entry(at).or_insert_with(|| Window { renamed_below, ..Window::default() });
+        if renamed_below > window.renamed_below && window.batches.is_empty() {
+            *window = Window { epoch: window.epoch, renamed_below, may_collide: true, ..Window::default() };
+        }
+        // Once it has heard of the new name, it only retries what it has numbered for the old one.
+        let goes_on = self.faults && renamed_below <= window.renamed_below;
+        let wanted = if goes_on { self.rng.between(1, IN_FLIGHT_MAX) } else { 0 };
         for _ in window.batches.len() as u64..wanted {
             let (producer, sequence, count) = ((PRODUCER_ID, window.epoch), window.sequence, huge.take().unwrap_or(1));
             let values: Vec<_> = (self.values..self.values + count).collect();
             self.laws.numbered(&values);
-            window.batches.push_back(InTransaction { producer, sequence, values, confirmation: None });
+            window.batches.push_back((InTransaction { producer, sequence, values, confirmation: None }, self.now));
             (window.sequence, self.values) = (sequence + i32::try_from(count).unwrap_or(0), self.values + count);
         }
         window.batches.clone()
@@ -147,34 +133,25 @@ impl World {
     fn read_answers(&mut self) -> Result<(), String> {
         for (Sent { at, batch, was_oldest }, answer) in std::mem::take(&mut self.idempotent.answers) {
             let (window, is_lost) = (self.idempotent.windows.entry(at).or_default(), self.rng.chance(10));
-            if is_lost || window.batches.front() != Some(&batch) {
+            if is_lost || window.batches.front().is_none_or(|(oldest, _)| *oldest != batch) {
                 continue;
             }
             match answer {
                 Answer::Written { .. } => {
                     window.batches.pop_front();
-                    window.last_acked = batch.values.last().copied();
+                    (window.last_acked, window.may_collide) = (batch.values.last().copied(), false);
                     self.laws.tally.saw_if(!was_oldest, Sometimes::PipelinedBatchStored);
                 }
                 Answer::Refused(ErrorCode::OutOfOrderSequence) if was_oldest => {
                     let what = || format!("{at} refuses {batch:?} as out of order");
-                    holds(Law::StoredOnceInOrder, self.laws.may_have_lost_value(at, window.last_acked), what)?;
-                    *window = Window { epoch: window.epoch + 1, ..Window::open(window.renamed_below) };
+                    let has_reason = window.may_collide || self.laws.may_have_lost_value(at, window.last_acked);
+                    holds(Law::StoredOnceInOrder, has_reason, what)?;
+                    *window =
+                        Window { epoch: window.epoch + 1, renamed_below: window.renamed_below, ..Window::default() };
                 }
                 _ => {}
             }
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_later_rename_ends_a_window() {
-        let window = Window::open(LeaderEpoch(3));
-        assert_eq!([3, 5].map(|epoch| window.precedes_rename(LeaderEpoch(epoch))), [false, true]);
     }
 }

@@ -62,6 +62,8 @@ pub(super) enum Ask {
     /// Append a batch of an idempotent producer, outside of any transaction.
     Idempotent {
         batch: InTransaction,
+        /// When a client that sends topic ids has made the batch. Other clients give each attempt new timestamps.
+        made_at: Option<Millis>,
         patience: Millis,
     },
 }

@@ -192,6 +192,7 @@ impl Attacked {
             sequence: None,
             append_time_ms: None,
             objection: None,
+            is_by_id: false,
             transaction: None,
         };
         let now = self.now();

@@ -98,6 +98,18 @@ pub(super) fn set_append_time(head: &mut [u8], len: usize, time_ms: i64) {
     });
 }
 
+/// The checksum that a producer's batch of `len` bytes gets when its leader dates it at `time_ms`. The other arguments are those of its
+/// header.
+pub fn checksum_with_append_time(crc: u32, len: usize, is_append_time: bool, max_timestamp: i64, time_ms: i64) -> u32 {
+    // Only the bytes that change matter, so the others may stay zero.
+    let mut head = [0; Header::LEN];
+    head[Header::CRC_AT..Header::CRC_FROM].copy_from_slice(&crc.to_be_bytes());
+    head[Header::CRC_FROM + 1] = if is_append_time { LOG_APPEND_TIME as u8 } else { 0 };
+    head[Header::MAX_TIMESTAMP_END - 8..Header::MAX_TIMESTAMP_END].copy_from_slice(&max_timestamp.to_be_bytes());
+    set_append_time(&mut head, len.max(Header::LEN), time_ms);
+    u32::from_be_bytes(std::array::from_fn(|place| head[Header::CRC_AT + place]))
+}
+
 /// Writes the largest timestamp of a batch's records into its header, and sets the timestamp type to CreateTime. Panics if `batch` is
 /// shorter than a header.
 pub fn set_max_timestamp(batch: &mut [u8], time_ms: i64) {

@@ -34,8 +34,8 @@ mod varint;
 
 pub use builder::BatchBuilder;
 pub use check::{
-    BatchInfo, Origin, batches, check, check_parts, clear_ignored_fields, set_max_timestamp, set_producer,
-    set_transactional, stamp,
+    BatchInfo, Origin, batches, check, check_parts, checksum_with_append_time, clear_ignored_fields, set_max_timestamp,
+    set_producer, set_transactional, stamp,
 };
 pub use compact::{Compacted, RecordKey, compact, gap, keys, marker_without_horizon, without_records};
 pub use compression::Compression;

@@ -510,6 +510,9 @@ fn with_an_append_time_the_batch_stays_valid_and_all_records_have_that_time() {
             all.map(|stored| stored.expect("a whole record").record.timestamp).collect::<Vec<_>>()
         };
         assert_eq!(times(&stamped), [1_800_000_000_000; 3]);
+        let [sent, stored] = [&held, &stamped].map(|batch| Header::parse(batch).expect("a whole header"));
+        let foreseen = checksum_with_append_time(sent.crc, held.len(), false, sent.max_timestamp, stored.max_timestamp);
+        assert_eq!(foreseen, stored.crc);
         assert_eq!(times(&held), [-1, 7, i64::MAX - 1], "others that share the batch see no change");
     }
 }

@@ -117,6 +117,8 @@ pub struct Append {
     /// When to give up and report the outcome as unknown, in ms of the boot clock.
     pub deadline: Millis,
     pub leader_epoch: Option<LeaderEpoch>,
+    /// Whether the request has the topic's id, and not its name.
+    pub is_by_id: bool,
     pub info: BatchInfo,
     pub batch: Bytes,
     /// The batch's role in a transaction, if any.

@@ -44,7 +44,7 @@ fn copy_place(stored: usize) -> usize {
     if number % 2 == 1 { 0 } else { (1 + (number / 2).trailing_zeros() as usize / 2).min(COPIES - 1) }
 }
 
-/// A [`StoredBatch`] in the snapshot.
+/// A [`StoredBatch`] in the snapshot, without its checksum.
 type Row = (i64, i16, i32, i32, i64, bool, u64, u64);
 
 fn row(batch: &StoredBatch) -> Row {
@@ -52,8 +52,25 @@ fn row(batch: &StoredBatch) -> Row {
     (s.producer, s.epoch, s.first, s.last, s.max_timestamp, s.is_append_time, base, end)
 }
 
-fn batch_in((producer, epoch, first, last, max_timestamp, is_append_time, base, end): Row) -> StoredBatch {
-    StoredBatch { sequence: Sequence { producer, epoch, first, last, max_timestamp, is_append_time }, base, end }
+/// The checksums of the rows, with their version. They end a snapshot and the page of deleted batches, where releases up to 0.3 neither
+/// write nor read them.
+type Checksums = (u32, Vec<[u8; 4]>);
+
+const CHECKSUMS_VERSION: u32 = 1;
+
+fn checksums(batches: &[StoredBatch]) -> Checksums {
+    (CHECKSUMS_VERSION, batches.iter().map(|batch| batch.sequence.checksum.to_be_bytes()).collect())
+}
+
+/// The batches of some rows, with the checksums that `rest` has for them.
+fn batches_in(rows: Vec<Row>, rest: &[u8]) -> impl Iterator<Item = StoredBatch> + use<> {
+    let known = postcard::from_bytes::<Checksums>(rest).ok().filter(|(version, _)| *version == CHECKSUMS_VERSION);
+    let checksums = known.into_iter().flat_map(|(_, all)| all).map(u32::from_be_bytes).chain(std::iter::repeat(0));
+    rows.into_iter().zip(checksums).map(|(row, checksum)| {
+        let (producer, epoch, first, last, max_timestamp, is_append_time, base, end) = row;
+        let sequence = Sequence { producer, epoch, first, last, max_timestamp, is_append_time, checksum };
+        StoredBatch { sequence, base, end }
+    })
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,29 +106,28 @@ pub(super) fn verified_body(at: TopicPartition, stored: &[u8]) -> Option<&[u8]> 
 
 /// Encodes the snapshot of a log that ends at `end` and whose last record has `epoch`.
 fn encode(at: TopicPartition, end: u64, epoch: Option<u32>, producers: &Producers) -> Vec<u8> {
-    let (rows, transactions) = (producers.batches().iter().map(row).collect::<Vec<_>>(), producers.transactions());
+    let (batches, transactions) = (producers.batches(), producers.transactions());
+    let rows: Vec<_> = batches.iter().map(row).collect();
     if *transactions == Transactions::default() {
         // Use the old version, which older releases can read too.
-        return with_checksum(at, &(VERSION_WITHOUT_TRANSACTIONS, end, epoch, rows));
+        return with_checksum(at, &(VERSION_WITHOUT_TRANSACTIONS, end, epoch, rows, checksums(&batches)));
     }
-    with_checksum(at, &(VERSION, end, epoch, rows, transactions))
+    with_checksum(at, &(VERSION, end, epoch, rows, transactions, checksums(&batches)))
 }
 
 impl ProducerSnapshot {
     /// None: it is damaged, or of a later version.
     fn decode(at: TopicPartition, snapshot: &[u8]) -> Option<Self> {
         let (version, body) = postcard::take_from_bytes::<u32>(verified_body(at, snapshot)?).ok()?;
-        let (end, epoch, rows, transactions) = match version {
-            VERSION => postcard::from_bytes::<(u64, Option<u32>, Vec<Row>, Transactions)>(body).ok()?,
-            VERSION_WITHOUT_TRANSACTIONS => {
-                let (end, epoch, rows) = postcard::from_bytes::<(u64, Option<u32>, Vec<Row>)>(body).ok()?;
-                (end, epoch, rows, Transactions::default())
-            }
+        let ((end, epoch, rows), rest) = postcard::take_from_bytes::<(u64, Option<u32>, Vec<Row>)>(body).ok()?;
+        let (transactions, rest) = match version {
+            VERSION => postcard::take_from_bytes::<Transactions>(rest).ok()?,
+            VERSION_WITHOUT_TRANSACTIONS => (Transactions::default(), rest),
             _ => return None,
         };
         let mut producers = Producers::default();
         *producers.transactions_mut() = transactions;
-        rows.into_iter().for_each(|row| producers.found(batch_in(row)));
+        batches_in(rows, rest).for_each(|batch| producers.found(batch));
         Some(Self { end, epoch, producers })
     }
 
@@ -262,7 +278,8 @@ fn known_before(
 }
 
 fn encode_deleted(below: u64, batches: &[StoredBatch]) -> Vec<u8> {
-    postcard::to_vec(&(below, batches.iter().map(row).collect::<Vec<_>>())).expect("plain numbers always serialise")
+    postcard::to_vec(&(below, batches.iter().map(row).collect::<Vec<_>>(), checksums(batches)))
+        .expect("plain numbers always serialise")
 }
 
 /// The producers of the deleted batches. Only another replica can replace their page, so without it the log counts as damaged.
@@ -273,10 +290,11 @@ fn known_at_start(log: &Log) -> Result<Producers, LogError> {
         }
         other => other?,
     };
-    let (start, page) = (log.start_offset(), page.and_then(|page| postcard::from_bytes::<(u64, Vec<Row>)>(&page).ok()));
+    let start = log.start_offset();
+    let page = page.as_deref().and_then(|page| postcard::take_from_bytes::<(u64, Vec<Row>)>(page).ok());
     // If an older release has deleted more since, the producers may be further on than the page says.
-    let (_, rows) = page.filter(|(below, _)| *below >= start).unwrap_or_default();
-    Ok(Producers::of_deleted(rows.into_iter().map(batch_in), start))
+    let ((_, rows), rest) = page.filter(|((below, _), _)| *below >= start).unwrap_or_default();
+    Ok(Producers::of_deleted(batches_in(rows, rest), start))
 }
 
 /// What a log must have before some batches are appended.
@@ -514,8 +532,15 @@ mod tests {
     use std::sync::Arc;
 
     fn row() -> StoredBatch {
-        let sequence =
-            Sequence { producer: 7 << 32, epoch: 3, first: i32::MAX, last: 1, max_timestamp: -1, is_append_time: true };
+        let sequence = Sequence {
+            producer: 7 << 32,
+            epoch: 3,
+            first: i32::MAX,
+            last: 1,
+            max_timestamp: -1,
+            is_append_time: true,
+            checksum: 0x0a0b_0c0d,
+        };
         StoredBatch { sequence, base: 5, end: 8 }
     }
 
@@ -548,13 +573,13 @@ mod tests {
         let ProducerSnapshot { end, epoch, producers } = saved();
         let hex: String = encode(at(0), end, epoch, &producers)[4..].iter().map(|b| format!("{b:02x}")).collect();
         let golden = include_str!("tests/golden/note-2.hex");
-        assert_eq!(hex, golden.replace('\n', ""), "the format changed: that is a new version");
+        assert_eq!(hex, golden.replace('\n', "") + "01010a0b0c0d", "the format changed: that is a new version");
     }
 
     #[test]
     fn the_page_of_deleted_batches_has_the_golden_format() {
         let golden = [9, 1, 128, 128, 128, 128, 224, 1, 6, 254, 255, 255, 255, 15, 2, 1, 1, 5, 8];
-        assert_eq!(encode_deleted(9, &[row()]), golden);
+        assert_eq!(encode_deleted(9, &[row()]), [&golden[..], &[1, 1, 10, 11, 12, 13]].concat());
     }
 
     #[test]
@@ -576,8 +601,8 @@ mod tests {
         let rows: Vec<Row> = vec![(7 << 32, 3, i32::MAX, 1, -1, true, 5, 8)];
         let snapshot = with_checksum(at(0), &(1_u32, 8_u64, Some(9_u32), rows));
         let mut producers = Producers::default();
-        producers.found(row());
-        assert_eq!(encode(at(0), 8, Some(9), &producers), snapshot);
+        producers.found(StoredBatch { sequence: Sequence { checksum: 0, ..row().sequence }, ..row() });
+        assert!(encode(at(0), 8, Some(9), &producers)[4..].starts_with(&snapshot[4..]), "they ignore the rest");
         assert_eq!(
             ProducerSnapshot::decode(at(0), &snapshot),
             Some(ProducerSnapshot { end: 8, epoch: Some(9), producers })

@@ -140,6 +140,8 @@ struct Trio {
     slots: u32,
     /// Messages from and to these are lost.
     cut_off: BTreeSet<BrokerId>,
+    /// Whether producers send the topic's id.
+    is_by_id: bool,
 }
 
 fn ids() -> [BrokerId; 3] {
@@ -165,7 +167,7 @@ impl Trio {
         let lease = Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 41 };
         let now = Now { at: 1_000, lease };
         let (nodes, cut_off) = (BTreeMap::new(), BTreeSet::new());
-        let mut trio = Self { nodes, view, now, requests: 0, slots: 0, cut_off };
+        let mut trio = Self { nodes, view, now, requests: 0, slots: 0, cut_off, is_by_id: false };
         for id in ids() {
             trio.format(id);
         }
@@ -254,6 +256,7 @@ impl Trio {
             sequence: Sequence::of(&header),
             append_time_ms: None,
             objection: None,
+            is_by_id: self.is_by_id,
             transaction,
         };
         // A connection holds the buffer, too. So the header of a large batch is stamped in a copy, and the batch is in

@@ -181,6 +181,7 @@ impl Partition {
             sequence: None,
             append_time_ms: None,
             objection: None,
+            is_by_id: false,
             transaction: Some(TransactionBatch::Marker { marker: *marker, bumps_epoch: false }),
         };
         self.append_own(request, batch, now, out);

@@ -166,7 +166,8 @@ mod tests {
 
     #[tokio::test]
     async fn deleted_batches_arrive_whole_and_before_the_answer() {
-        let sequence = Sequence { producer: 7, epoch: 1, first: 2, last: 3, max_timestamp: 4, is_append_time: true };
+        let sequence =
+            Sequence { producer: 7, epoch: 1, first: 2, last: 3, max_timestamp: 4, is_append_time: true, checksum: 8 };
         let push = PushedBatches {
             leader_epoch: LeaderEpoch(1),
             base: 9,

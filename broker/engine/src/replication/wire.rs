@@ -70,6 +70,7 @@ fn deleted_batch(message: &wire::DeletedBatch) -> Option<StoredBatch> {
         last: message.last_sequence,
         max_timestamp: message.max_timestamp,
         is_append_time: message.is_append_time,
+        checksum: message.checksum,
     };
     let (base, end) = (message.base_offset, message.end_offset);
     (base < end).then_some(StoredBatch { sequence, base, end })
@@ -83,6 +84,7 @@ fn deleted_message(batch: &StoredBatch) -> wire::DeletedBatch {
         last_sequence: batch.sequence.last,
         max_timestamp: batch.sequence.max_timestamp,
         is_append_time: batch.sequence.is_append_time,
+        checksum: batch.sequence.checksum,
         base_offset: batch.base,
         end_offset: batch.end,
     }

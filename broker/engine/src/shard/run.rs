@@ -230,7 +230,8 @@ impl Shard {
     }
 
     fn append(&mut self, append: Append) {
-        let Append { at, acks, deadline, leader_epoch, info, batch, transaction, objection, budget, reply } = append;
+        let Append { at, acks, deadline, leader_epoch, is_by_id, info, batch, transaction, objection, budget, reply } =
+            append;
         let (now, bytes) = (self.now(), batch.len());
         let code = objection.as_ref().map(|refusal| refusal.error.code);
         let open = Open::Produce { reply, objection, budget, began: now.at, bytes: bytes as u64 };
@@ -243,6 +244,7 @@ impl Shard {
             acks,
             deadline,
             leader_epoch,
+            is_by_id,
             offsets,
             bytes,
             sequence,

@@ -107,8 +107,19 @@ async fn send(
     let info = batch::check(&batch, &Limits::default(), Origin::Client).expect("a good batch");
     let budget = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("nobody else has it");
     let ((reply, answer), deadline) = (ProduceReply::single(), u64::MAX / 2);
-    let append =
-        Append { at, acks, deadline, leader_epoch: None, info, batch, transaction: None, objection, budget, reply };
+    let append = Append {
+        at,
+        acks,
+        deadline,
+        leader_epoch: None,
+        is_by_id: false,
+        info,
+        batch,
+        transaction: None,
+        objection,
+        budget,
+        reply,
+    };
     shard.request(Request::Append(append)).await;
     answer.await.expect("the shard runs").base_offset
 }

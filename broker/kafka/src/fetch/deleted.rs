@@ -47,6 +47,7 @@ fn message(&StoredBatch { sequence, base, end }: &StoredBatch) -> FetchResponseD
         last_sequence: sequence.last,
         max_timestamp: sequence.max_timestamp,
         is_append_time: sequence.is_append_time,
+        checksum: sequence.checksum.cast_signed(),
         base_offset: base.cast_signed(),
         end_offset: end.cast_signed(),
     }

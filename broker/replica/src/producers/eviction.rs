@@ -117,7 +117,8 @@ mod tests {
     /// The only batch of the producer whose id is this offset.
     fn batch(offset: usize) -> StoredBatch {
         let (producer, base) = (offset as i64, offset as u64);
-        let sequence = Sequence { producer, epoch: 0, first: 0, last: 0, max_timestamp: 5, is_append_time: false };
+        let sequence =
+            Sequence { producer, epoch: 0, first: 0, last: 0, max_timestamp: 5, is_append_time: false, checksum: 0 };
         StoredBatch { sequence, base, end: base + 1 }
     }
 

@@ -17,6 +17,12 @@ pub(super) struct Resending {
     refused_ms: Millis,
 }
 
+impl Resending {
+    pub(super) fn of(batch: &Sequence, refused_ms: Millis) -> Self {
+        Self { epoch: batch.epoch, first: batch.first, refused_ms }
+    }
+}
+
 /// Whether a batch comes after this sequence number of this producer epoch.
 fn is_beyond(batch: &Sequence, epoch: i16, sequence: i32) -> bool {
     batch.epoch > epoch || (batch.epoch == epoch && is_after(batch.first, sequence))
@@ -30,7 +36,7 @@ impl Producer {
     }
 
     /// Whether `batch` would overtake one that the producer is about to send again. None if there is no such batch.
-    fn overtakes(&self, batch: &Sequence, now: Millis) -> Option<bool> {
+    pub(super) fn overtakes(&self, batch: &Sequence, now: Millis) -> Option<bool> {
         let resending =
             self.resending.filter(|resending| now.saturating_sub(resending.refused_ms) < PRODUCER_REFUSED_MS);
         resending.map(|resending| is_beyond(batch, resending.epoch, resending.first))
@@ -58,7 +64,7 @@ impl Producers {
             && known.continues_foreign(batch, foreign_end)
             && known.overtakes(batch, now) != Some(true)
         {
-            known.resending = Some(Resending { epoch: batch.epoch, first: batch.first, refused_ms: now });
+            known.resending = Some(Resending::of(batch, now));
         }
     }
 

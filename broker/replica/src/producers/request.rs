@@ -31,6 +31,8 @@ pub struct Produce {
     pub deadline: Millis,
     /// The leader epoch that the client expects; None if it accepts any.
     pub leader_epoch: Option<LeaderEpoch>,
+    /// Whether the request has the topic's id, and not its name.
+    pub is_by_id: bool,
     /// Number of offsets that the batch takes (its last offset delta + 1).
     pub offsets: u32,
     /// Size of the batch.

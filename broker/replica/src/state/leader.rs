@@ -240,7 +240,7 @@ impl Leadership {
     pub(super) fn appended(&mut self, batch: ProducedBatch, own: &mut Own, now: Now, effects: &mut Vec<Effect>) {
         let ProducedBatch { request, base, end, .. } = batch;
         let Produce { id, acks, deadline, append_time_ms, .. } = request;
-        let sequence = request.sequence.map(|sequence| sequence.appended_at(append_time_ms));
+        let sequence = request.sequence.map(|sequence| sequence.appended_at(append_time_ms, request.bytes));
         let transaction = request.transaction.map(|batch| batch.step());
         own.appended(&[BatchSpan { base, end, epoch: self.epoch(), sequence, transaction }], now.at);
         if let Some(TransactionBatch::Marker { marker, bumps_epoch: false }) = &request.transaction {

@@ -115,8 +115,7 @@ impl Own {
         self.log.epochs = EpochTable::after(&deleted.epochs, self.log.start);
     }
 
-    /// Forgets the producers of batches that came from a backup, or were written under an earlier name of the topic. A start or a truncation
-    /// may have derived them from the log again.
+    /// Forgets the producers of batches that came from a backup. A start or a truncation may have derived them from the log again.
     pub(super) fn forget_restored_producers(&mut self) {
         let foreign = self.foreign.log;
         let was_mirror = foreign.own_from > foreign.restored_below || foreign.rewinds() > 1;
@@ -126,11 +125,12 @@ impl Own {
             _ if was_mirror && !self.log.epochs.began_before(foreign.restored_below.0, self.log.end) => {}
             end => self.producers.forget_below(end),
         }
-        // Inherited batches are no exception here, since the topic may have been renamed after they were inherited.
-        match self.end_below(foreign.renamed_below) {
-            0 => {}
-            end => self.producers.forget_below(end),
-        }
+    }
+
+    /// Where the log ended when its topic last got another name, if it ever did.
+    fn renamed_end(&self) -> Option<u64> {
+        let renamed_below = self.foreign.log.renamed_below;
+        (renamed_below.0 > 0).then(|| self.end_below(renamed_below))
     }
 
     /// In a log with foreign batches, all replicas have to agree on the open transactions, because only the leader aborts them. This
@@ -165,8 +165,10 @@ impl Own {
             return transactions.judge_marker(&marker, *bumps_epoch, uncommitted);
         }
         let verdict = request.sequence.map_or(Verdict::Append, |batch| {
-            let after_foreign = self.producers.judge_after_foreign(&batch, self.foreign_end(), now.at);
-            after_foreign.unwrap_or_else(|| self.producers.judge(&batch, now.at))
+            self.renamed_end()
+                .and_then(|end| self.producers.judge_after_rename(request, end, now.at))
+                .or_else(|| self.producers.judge_after_foreign(&batch, self.foreign_end(), now.at))
+                .unwrap_or_else(|| self.producers.judge(&batch, now.at))
         });
         let refusal = request.objection.or_else(|| transactions.refusal(request, leader_epoch));
         match refusal.or_else(|| self.unconfirmed(request, leader_epoch, now)) {
@@ -178,6 +180,9 @@ impl Own {
     /// Records that a batch was refused for a transient reason.
     pub(super) fn refused(&mut self, request: &Produce, now: Millis) {
         if let Some(sequence) = &request.sequence {
+            if let Some(renamed_end) = self.renamed_end() {
+                self.producers.refused_after_rename(request, renamed_end, now);
+            }
             let foreign_end = self.foreign_end();
             self.producers.refused_after_foreign(sequence, foreign_end, now);
             self.producers.refused(sequence, now);

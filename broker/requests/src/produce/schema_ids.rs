@@ -183,7 +183,7 @@ async fn skip(
     let batch = schema_scan::skip_record(prefix, id, now_ms).map_err(|error| produce::refusal(&error))?;
     let info = produce::check_batch(&batch, &image.topic_config(term.at.topic))?;
     let (at, leader_epoch) = (term.at, Some(term.epoch));
-    let request = Produce { at, acks: Acks::All, timeout_ms: SCHEMA_SKIP_MS, leader_epoch, batch };
+    let request = Produce { at, acks: Acks::All, timeout_ms: SCHEMA_SKIP_MS, leader_epoch, is_by_id: false, batch };
     let (reply, answered) = ProduceReply::single();
     produce::append(context, request, Examined::sound(info), None, reply).await;
     answered.await.map_err(|_| stopping())?.base_offset?;

@@ -202,7 +202,10 @@ async fn produce(application: Application) {
         let values = unanswered.get_or_insert(new_values).clone();
         let batch =
             InTransaction { producer: (producer, 0), sequence: *sequence, values: values.clone(), confirmation: None };
-        match application.say(Says::Leader(at, Ask::Idempotent { batch, patience: LEADER_PATIENCE_MS })).await {
+        match application
+            .say(Says::Leader(at, Ask::Idempotent { batch, made_at: None, patience: LEADER_PATIENCE_MS }))
+            .await
+        {
             Some(Heard::Leader(Answer::Written { base })) => {
                 (*sequence, *unanswered) = (*sequence + i32::try_from(values.len()).unwrap_or(0), None);
                 *end = base + values.len() as u64;

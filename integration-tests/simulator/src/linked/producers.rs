@@ -110,7 +110,7 @@ impl Pair {
         let sequence = sequences.get(&at).copied().unwrap_or_default();
         let batch = InTransaction { producer: (id, 0), sequence, values, confirmation: None };
         let to = self.ask_around(side, |image| image.topics.partition(at)?.leader);
-        let ask = Ask::Idempotent { batch, patience: PATIENCE_MS };
+        let ask = Ask::Idempotent { batch, made_at: None, patience: PATIENCE_MS };
         self.call(Application::Producer(number), (side, to), |op| ToBroker::Ask { op, at, ask });
     }
 

@@ -52,7 +52,7 @@ impl Pair {
             let to = self.ask_around(side, |image| image.topics.partition(at)?.leader);
             for (place, batch) in (0..).zip(window.batches.clone()) {
                 let application = Application::InFlight { sequence: batch.sequence, place };
-                let ask = Ask::Idempotent { batch, patience: 1_200 };
+                let ask = Ask::Idempotent { batch, made_at: None, patience: 1_200 };
                 self.call(application, (side, to), |op| ToBroker::Ask { op, at, ask });
             }
         }

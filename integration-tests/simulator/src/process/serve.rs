@@ -47,6 +47,7 @@ pub(super) struct Batch {
     /// What the laws know its records by.
     pub(super) values: Vec<u64>,
     pub(super) transaction: Option<TransactionBatch>,
+    pub(super) is_by_id: bool,
 }
 
 /// A request that the replica has and has not answered.
@@ -153,7 +154,8 @@ impl Process {
         self.show_values(op, at, &ask, now, laws)?;
         match ask {
             Ask::Produce { acks, epoch, values, patience } => {
-                let batch = Batch { bytes: self.batch(at, &values, None, now), values, transaction: None };
+                let batch =
+                    Batch { bytes: self.batch(at, &values, None, now), values, transaction: None, is_by_id: false };
                 // The free-space check refuses this batch although there is room.
                 self.core.io.refuses = self.is(Point::NoRoomNow) && op.is_multiple_of(61);
                 self.produce(Asker::Client(op), at, (acks, epoch, patience), batch, now);
@@ -166,12 +168,13 @@ impl Process {
                     bytes: self.batch(at, &batch.values, Some((&batch, true)), now),
                     values: batch.values,
                     transaction,
+                    is_by_id: false,
                 };
                 self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
             }
-            Ask::Idempotent { batch, patience } => {
-                let bytes = self.batch(at, &batch.values, Some((&batch, false)), now);
-                let batch = Batch { bytes, values: batch.values, transaction: None };
+            Ask::Idempotent { batch, made_at, patience } => {
+                let bytes = self.batch(at, &batch.values, Some((&batch, false)), made_at.unwrap_or(now));
+                let batch = Batch { bytes, values: batch.values, transaction: None, is_by_id: made_at.is_some() };
                 self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
             }
             Ask::Confirm { producer, bumps_epoch } => {
@@ -276,7 +279,7 @@ impl Process {
         asker: Asker,
         at: TopicPartition,
         (acks, leader_epoch, patience): (Acks, Option<LeaderEpoch>, Millis),
-        Batch { bytes: batch, values, transaction }: Batch,
+        Batch { bytes: batch, values, transaction, is_by_id }: Batch,
         now: Millis,
     ) {
         let (moment, header) = (self.now(now), Header::parse(&batch).expect("it was built here"));
@@ -289,6 +292,7 @@ impl Process {
             acks,
             deadline,
             leader_epoch,
+            is_by_id,
             offsets,
             bytes,
             sequence,

@@ -154,6 +154,7 @@ crate::messages! {
         last_sequence: i32 = 12..;
         max_timestamp: i64 = 12..;
         is_append_time: bool = 12..;
+        checksum: i32 = 12..;
         base_offset: i64 = 12..;
         end_offset: i64 = 12..;
     }

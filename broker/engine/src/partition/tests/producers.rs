@@ -46,11 +46,15 @@ impl Trio {
 
     /// Its owner has had the batch with sequence number 4 at offset 30.
     fn inherit(&mut self) {
-        self.inherit_sequence(4);
+        self.inherit_batch(&batch(4, "a"));
     }
 
-    fn inherit_sequence(&mut self, first: i32) {
-        let sequence = Sequence::of(&Header::parse(&batch(first, "a")).expect("a batch")).expect("it has a producer");
+    fn rename(&mut self) {
+        self.commit(|view| view.foreign.log.renamed_below = view.leader_epoch.next());
+    }
+
+    fn inherit_batch(&mut self, batch: &[u8]) {
+        let sequence = Sequence::of(&Header::parse(batch).expect("a batch")).expect("it has a producer");
         self.requests += 1;
         let (id, batches) = (RequestId(self.requests), vec![StoredBatch { sequence, base: 30, end: 31 }]);
         let inheritance = Inheritance { id, leader_epoch: self.view.leader_epoch, start: 40, batches };
@@ -102,31 +106,67 @@ fn after_a_switch_a_batch_is_the_retry_of_a_copied_one_unless_that_was_restored(
 }
 
 #[test]
-fn a_batch_never_passes_for_a_retry_of_one_from_before_a_rename() {
-    for restarts in [false, true] {
+fn after_a_rename_a_retry_is_told_from_a_new_batch_with_the_same_numbers() {
+    for (restarts, log_append_time) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut trio = Trio::new();
-        assert_eq!(trio.send(numbered(7, 0)), Some(Ok(0)));
-        for offset in [1, 2] {
-            trio.commit(|view| view.foreign.log.renamed_below = view.leader_epoch.next());
-            if restarts {
-                trio.power_cycle(2);
-            }
+        let defaults = protocol::metadata::image::MetadataImage::default().topic_config(AT.topic);
+        let config = TopicConfig { log_append_time, ..defaults };
+        let values = ["first name", "second name", "third name"];
+        for (offset, value) in (0..).zip(values) {
             for leader in [2, 3] {
                 trio.lead(leader);
                 trio.wait(1_000);
-                assert_eq!(trio.send(numbered(7, 0)), Some(Ok(offset)), "stored once, with broker {leader} as leader");
+                trio.with(leader, |p, _, _| p.configure(&config));
+                assert_eq!(trio.send(batch(0, value).to_vec()), Some(Ok(offset)), "{value}, at broker {leader}");
+                assert_eq!(trio.send(batch(0, values[0]).to_vec()), Some(Ok(0)), "a retry, at broker {leader}");
+            }
+            trio.rename();
+            if restarts {
+                trio.with(2, |p, _, _| p.renew_snapshot(0)).expect("there is room");
+                trio.power_cycle(2);
             }
         }
+        trio.lead(2);
+        trio.wait(1_000);
         trio.assert_equal(3);
     }
 }
 
 #[test]
-fn after_a_switch_a_batch_is_the_retry_of_a_copied_one_unless_that_preceded_a_rename() {
-    for (renamed_below, offset) in [(SOURCE_EPOCH, 0), (SOURCE_EPOCH + 1, 1)] {
+fn the_first_batch_under_a_new_name_is_not_overtaken_by_one_that_continues_the_old_numbers() {
+    let mut trio = Trio::new();
+    assert_eq!(trio.send(batch(0, "old").to_vec()), Some(Ok(0)));
+    trio.rename();
+    trio.lead(2);
+    trio.wait(1_000);
+    assert_eq!(trio.send(batch(1, "second").to_vec()), Some(Err(ErrorCode::UnknownProducer)));
+    assert_eq!(trio.send(batch(0, "first").to_vec()), Some(Ok(1)));
+    assert_eq!(trio.send(batch(1, "second").to_vec()), Some(Ok(2)));
+}
+
+#[test]
+fn a_producer_that_sends_the_id_of_a_renamed_topic_for_both_names_is_refused() {
+    for (is_by_id, answer) in [(true, Err(ErrorCode::OutOfOrderSequence)), (false, Ok(0))] {
+        let mut trio = Trio::new();
+        trio.is_by_id = is_by_id;
+        trio.rename();
+        trio.lead(2);
+        trio.wait(1_000);
+        for _ in 0..2 {
+            assert_eq!(trio.send(batch(0, "a").to_vec()), Some(Ok(0)));
+        }
+        trio.send(batch(0, "b").to_vec());
+        trio.wait(1_000);
+        assert_eq!(trio.last_outcome(), Some(answer), "only a client that sends names may have rebuilt its batch");
+    }
+}
+
+#[test]
+fn after_a_switch_a_copied_batch_from_before_a_rename_is_compared_too() {
+    for (value, offset) in [("a", 0), ("b", 1)] {
         let mut trio = Trio::mirror();
-        trio.commit(|view| view.foreign.log.renamed_below = LeaderEpoch(renamed_below));
-        trio.copy(&[stamped(batch(0, "a").to_vec(), 0, SOURCE_EPOCH)]);
+        trio.commit(|view| view.foreign.log.renamed_below = LeaderEpoch(SOURCE_EPOCH + 1));
+        trio.copy(&[stamped(batch(0, value).to_vec(), 0, SOURCE_EPOCH)]);
         assert_eq!(trio.send_after_switch(2, 0), Some(Ok(offset)));
     }
 }
@@ -142,14 +182,16 @@ fn a_mirror_that_began_after_the_restored_batches_keeps_what_it_has_inherited() 
 }
 
 #[test]
-fn a_mirror_without_records_forgets_what_it_has_inherited_before_a_rename() {
-    let mut trio = Trio::mirror();
-    trio.commit(|view| view.config.replaces_markers = true);
-    trio.rewind_to(RewindTo::Empty(40));
-    trio.wait(100);
-    trio.inherit_sequence(0);
-    trio.commit(|view| view.foreign.log.renamed_below = LeaderEpoch(SOURCE_EPOCH + 1));
-    assert_eq!(trio.send_after_switch(1, 0), Some(Ok(40)));
+fn a_deleted_batch_from_before_a_rename_is_compared_too() {
+    for (value, offset) in [("a", 30), ("b", 40)] {
+        let mut trio = Trio::mirror();
+        trio.commit(|view| view.config.replaces_markers = true);
+        trio.rewind_to(RewindTo::Empty(40));
+        trio.wait(100);
+        trio.inherit_batch(&batch(0, value));
+        trio.commit(|view| view.foreign.log.renamed_below = LeaderEpoch(SOURCE_EPOCH + 1));
+        assert_eq!(trio.send_after_switch(1, 0), Some(Ok(offset)));
+    }
 }
 
 #[test]

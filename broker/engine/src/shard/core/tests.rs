@@ -471,6 +471,7 @@ fn produce_one(core: &mut Core, at: TopicPartition) -> u64 {
         sequence: None,
         append_time_ms: None,
         objection: None,
+        is_by_id: false,
         transaction: None,
     };
     core.produce(at, request, batch, LEASED);

@@ -406,7 +406,8 @@ fn a_log_that_has_skipped_records_neither_agrees_nor_copies_before_it_has_their_
     let mut theirs = log(&[(1, 20)]);
     theirs.start = 15;
     let mut world = linked(PeerKind::Seawall, LocalLog { start: 15, end: 15, ..LocalLog::default() }, theirs);
-    let sequence = Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 0, is_append_time: false };
+    let sequence =
+        Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 0, is_append_time: false, checksum: 0 };
     world.deleted = vec![StoredBatch { sequence, base: 3, end: 4 }];
     for outcome in [Done::Failed(ApiError::new(ErrorCode::DiskFull, "no room")), Done::Committed] {
         world.run(3_000);

@@ -135,6 +135,7 @@ fn request(transaction: TransactionBatch) -> Produce {
         sequence: None,
         append_time_ms: None,
         objection: None,
+        is_by_id: false,
         transaction: Some(transaction),
     }
 }

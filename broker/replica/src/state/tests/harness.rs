@@ -148,6 +148,7 @@ impl Rig {
             sequence: None,
             append_time_ms: None,
             objection: None,
+            is_by_id: false,
             transaction: None,
         }
     }

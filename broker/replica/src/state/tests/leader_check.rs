@@ -28,7 +28,15 @@ pub(super) fn answer_ping(rig: &mut Rig, follower: BrokerId, ping: u64) -> Vec<E
 
 fn send_unrefused(rig: &mut Rig, sequences: &[i32]) {
     for &first in sequences {
-        let batch = Sequence { producer: 7, epoch: 0, first, last: first, max_timestamp: 5, is_append_time: false };
+        let batch = Sequence {
+            producer: 7,
+            epoch: 0,
+            first,
+            last: first,
+            max_timestamp: 5,
+            is_append_time: false,
+            checksum: 0,
+        };
         let request = Produce { sequence: Some(batch), ..rig.request(Acks::Leader, 1) };
         assert_eq!(refused(&rig.step(Input::Produce(request))), []);
     }

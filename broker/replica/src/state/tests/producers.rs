@@ -17,7 +17,15 @@ use protocol::metadata::links::LinkState;
 
 /// A batch of the only producer: its epoch, its first sequence number, and how many records it has.
 fn batch(epoch: i16, first: i32, records: i32) -> Sequence {
-    Sequence { producer: 7, epoch, first, last: first + records - 1, max_timestamp: 5, is_append_time: false }
+    Sequence {
+        producer: 7,
+        epoch,
+        first,
+        last: first + records - 1,
+        max_timestamp: 5,
+        is_append_time: false,
+        checksum: 0,
+    }
 }
 
 /// Sends a batch, and renews the lease, which releases a refusal that is held.
@@ -371,4 +379,21 @@ fn a_bad_batch_does_not_block_the_next_one_while_the_controllers_are_away() {
         assert_eq!(refusals(&answer_ping(&mut rig, TWO, 2)), []);
         assert_eq!(refusals(&answer_ping(&mut rig, THREE, 2)), [code, ErrorCode::OutOfOrderSequence]);
     }
+}
+
+#[test]
+fn after_a_rename_the_refused_retry_of_a_stored_batch_does_not_hold_up_the_next() {
+    let mut rig = three();
+    let first = Produce { sequence: Some(batch(0, 0, 1)), ..rig.request(Acks::All, 1) };
+    assert!(appended(&rig.step(Input::Produce(first))));
+    let mut renamed = view();
+    renamed.foreign.log.renamed_below = renamed.leader_epoch.next();
+    rig.assign(renamed);
+    let now = rig.moment();
+    rig.replica.refused(&first, now);
+    let attempts = [(); 2].map(|()| {
+        let next = Produce { sequence: Some(batch(0, 1, 1)), ..rig.request(Acks::All, 1) };
+        appended(&rig.step(Input::Produce(next)))
+    });
+    assert_eq!(attempts, [false, true]);
 }

@@ -569,6 +569,7 @@ impl Sim {
             sequence: batch.sequence,
             append_time_ms: None,
             objection: None,
+            is_by_id: false,
             transaction: None,
         };
         self.step(id, Input::Produce(produce), Some(&[batch]));

@@ -104,8 +104,15 @@ fn a_transaction_whose_abort_may_never_arrive_needs_a_new_confirmation() {
         rig.assign(next);
         for (confirmation, is_taken) in [(None, false), (earlier, false), (token(&rig), true)] {
             let transaction = Some(TransactionBatch::Records { producer: 7, epoch: 0, confirmation });
-            let sequence =
-                Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 0, is_append_time: false };
+            let sequence = Sequence {
+                producer: 7,
+                epoch: 0,
+                first: 0,
+                last: 0,
+                max_timestamp: 0,
+                is_append_time: false,
+                checksum: 0,
+            };
             let request = Produce { transaction, sequence: Some(sequence), ..rig.request(Acks::All, 1) };
             let effects = rig.step(Input::Produce(request));
             assert_eq!(appended(&effects), is_taken);
@@ -197,8 +204,15 @@ fn no_batch_overtakes_one_for_which_the_coordinator_has_not_answered() {
         let confirmation = rig.replica.confirmation((7, 0), false, rig.moment()).expect("it leads");
         let batch = TransactionBatch::Records { producer: 7, epoch: 0, confirmation };
         let transaction = Some(if is_answered { batch } else { batch.unanswered() });
-        let sequence =
-            Some(Sequence { producer: 7, epoch: 0, first, last: first, max_timestamp: 5, is_append_time: false });
+        let sequence = Some(Sequence {
+            producer: 7,
+            epoch: 0,
+            first,
+            last: first,
+            max_timestamp: 5,
+            is_append_time: false,
+            checksum: 0,
+        });
         let request = rig.request(Acks::All, 1);
         rig.step(Input::Produce(Produce { transaction, sequence, ..request }))
     };
@@ -207,4 +221,25 @@ fn no_batch_overtakes_one_for_which_the_coordinator_has_not_answered() {
         assert!(!appended(&attempt(1, true)));
     }
     assert!(appended(&attempt(0, true)) && appended(&attempt(1, true)));
+}
+
+#[test]
+fn after_a_rename_the_records_of_an_aborted_transaction_are_stored_again() {
+    let mut rig = three();
+    let attempt = |rig: &mut Rig| {
+        let confirmation = rig.replica.confirmation((7, 0), false, rig.moment()).expect("it leads");
+        let transaction = Some(TransactionBatch::Records { producer: 7, epoch: 0, confirmation });
+        let sequence =
+            Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 5, is_append_time: false, checksum: 9 };
+        let request = rig.request(Acks::All, 1);
+        appended(&rig.step(Input::Produce(Produce { transaction, sequence: Some(sequence), ..request })))
+    };
+    assert!(attempt(&mut rig));
+    let mut renamed = view();
+    renamed.foreign.log.renamed_below = renamed.leader_epoch.next();
+    rig.assign(renamed);
+    assert!(!attempt(&mut rig), "a retry in the open transaction");
+    assert!(appended(&mark(&mut rig)));
+    commit(&mut rig, 2);
+    assert!(attempt(&mut rig));
 }

@@ -73,7 +73,7 @@ impl Writer {
         self.next = last.wrapping_add(1) & i32::MAX;
         self.values += 1;
         self.window.push_back(Sent {
-            sequence: Sequence { producer, epoch, first, last, max_timestamp: 0, is_append_time: false },
+            sequence: Sequence { producer, epoch, first, last, max_timestamp: 0, is_append_time: false, checksum: 0 },
             value: (self.number + 1) * VALUES + self.values,
             request: None,
             acknowledged: false,
