@@ -113,6 +113,16 @@ async fn a_consumer_begins_at_an_offset_a_time_or_an_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_reaches_the_time_during_the_lookup_is_not_skipped() {
+    let fake = Fake::start(1).await;
+    fill(&fake, 1, 100);
+    fake.with("t", 0, |p| p.written_before_end = Some(batch(100..110)));
+    let mut consumer = Consumer::new(config(&fake));
+    consumer.assign("t", None, Start::Time(1_103)).await.unwrap();
+    assert_eq!(next(&mut consumer).await.offset, 103);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_seek_discards_fetched_records() {
     let fake = Fake::start(1).await;
     fill(&fake, 2, 100);

@@ -60,6 +60,8 @@ pub(crate) struct Partition {
     pub(crate) cut_at: Option<u64>,
     /// Records are refused with this error.
     pub(crate) refuses: Option<ErrorCode>,
+    /// A batch that is written just before the end is next looked up.
+    pub(crate) written_before_end: Option<Vec<u8>>,
     /// What its leaders know of idempotent producers.
     pub(crate) producers: Producers,
 }
@@ -498,6 +500,9 @@ impl data::data_server::Data for Node {
             match world.led(self.id, &asked.topic_id, asked.partition, asked.leader_epoch) {
                 Err(error) => listed.error = Some(error.into()),
                 Ok(state) => {
+                    if let Some(batch) = state.written_before_end.take_if(|_| asked.timestamp_ms == -1) {
+                        state.append(&batch);
+                    }
                     listed.offset = match asked.timestamp_ms {
                         -1 => state.end() as i64,
                         -2 => state.log_start as i64,

@@ -12,6 +12,7 @@ mod membership;
 pub mod positions;
 mod progress;
 mod record;
+mod starting_point;
 mod transaction;
 
 pub use fetcher::OnSkipped;

@@ -9,6 +9,7 @@
 use super::aborted::Aborted;
 use super::epoch_search::{Before, EpochSearch, Mismatch};
 use super::record::{ConsumerRecord, Skipped, Start};
+use super::starting_point::{StartSearch, diverged_at, reset};
 use crate::config::OffsetReset;
 use crate::error::Error;
 use crate::limits::{LEADERLESS_PAUSE_MS, UNKNOWN_TOPIC_PATIENCE_MS, of_format};
@@ -18,7 +19,7 @@ use protocol::batch::{BatchError, Header, Origin, Records, batches, check, recor
 use protocol::error::{ApiError, Effect, ErrorCode, Next};
 use protocol::ids::Millis;
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -133,6 +134,7 @@ struct Position {
     asked_of: Option<Uuid>,
     /// A starting point whose offset is not known yet.
     start: Option<Start>,
+    start_search: StartSearch,
     /// Next offset to return.
     deliver: u64,
     /// Leader epoch of the batch before it.
@@ -470,7 +472,7 @@ impl Positions {
         }
     }
 
-    /// The offset of a starting point was found; `None`: there is no record of that time or later, so the partition starts at its end.
+    /// The offset of a starting point was found; `None`: there is no record of that time or later.
     pub fn resolved(&mut self, work: &Work, offset: Option<u64>) {
         self.resolved_at(work, offset.map(|offset| Reached { offset, epoch: None }));
     }
@@ -487,8 +489,8 @@ impl Positions {
             position.search.forget_log_start();
             return;
         }
-        match found {
-            Some(Reached { offset, epoch }) => {
+        match position.start_search.answered(work.ask, found, position.leader_epoch) {
+            ControlFlow::Break(Reached { offset, epoch }) => {
                 position.start = None;
                 let overtaken = position.overtaken.take().filter(|(from, _)| *from < offset);
                 // Records that were fetched before the gap are still returned.
@@ -505,7 +507,7 @@ impl Positions {
                     Skipped { topic, partition, from, to: offset, log_start }
                 }));
             }
-            None => position.start = Some(Start::Latest),
+            ControlFlow::Continue(next) => position.start = Some(next),
         }
     }
 
@@ -761,29 +763,6 @@ impl Positions {
 /// The leader epoch of the first of these batches.
 pub(super) fn first_epoch(batches: &Bytes) -> Option<u32> {
     Header::parse(batches).ok()?.leader_epoch
-}
-
-/// The end of the named epoch in the log of a leader that has refused it.
-fn diverged_at(error: &ApiError) -> Option<u64> {
-    error.limit.parse().ok().filter(|_| error.field == "last_fetched_epoch")
-}
-
-/// Where to continue if the position is outside the log, or the error to return. `earliest` is used only before the start of the log:
-/// after its end it would repeat records. A log that lacks what was read is always an error.
-fn reset(work: &Work, error: &ApiError, marks: Marks, reset: OffsetReset) -> Result<Start, Error> {
-    let (topic, partition) = (work.key.topic.to_string(), work.key.partition);
-    let Ask::Records { offset, .. } = work.ask else { return Ok(Start::Latest) };
-    if error.field == "last_fetched_epoch" {
-        return Err(Error::LogTruncated { topic, partition, offset, diverged_at: diverged_at(error) });
-    }
-    match reset {
-        OffsetReset::Latest => Ok(Start::Latest),
-        OffsetReset::Earliest if offset < marks.log_start => Ok(Start::Earliest),
-        _ => {
-            let Marks { log_start, high_watermark } = marks;
-            Err(Error::OffsetOutOfRange { topic, partition, offset, log_start, high_watermark })
-        }
-    }
 }
 
 #[cfg(test)]

@@ -80,6 +80,23 @@ fn the_epoch_before_a_starting_point_is_fetched_with_and_committed() {
 }
 
 #[test]
+fn a_time_starts_at_an_end_only_if_the_same_leader_has_no_such_record_afterwards() {
+    let (mut positions, time) = (positions(), Start::Time(7));
+    positions.seek(key(0), time);
+    let end = |offset| Some(Reached { offset, epoch: Some(1) });
+    let lookups =
+        [(time, 1, None), (Start::Latest, 1, end(9)), (time, 2, None), (Start::Latest, 2, end(5)), (time, 2, None)];
+    for (start, leader_epoch, found) in lookups {
+        assert_eq!(positions.position(&key(0)), None);
+        let work = only_work(&positions, 0);
+        assert_eq!(work.ask, Ask::Offset(start));
+        positions.note_leader_epoch(&work, leader_epoch);
+        positions.resolved_at(&work, found);
+    }
+    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 5, last_epoch: Some(1) });
+}
+
+#[test]
 fn a_named_position_takes_the_epoch_before_it_from_a_lookup() {
     let mut positions = positions();
     positions.seek(key(0), Start::Offset(5));
