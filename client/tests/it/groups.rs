@@ -296,3 +296,16 @@ async fn a_commit_fails_after_a_removal_until_the_member_reads_again() {
     eventually(|| members(&fake) == 1).await;
     assert_eq!(consumer.close().await.unwrap_err().code(), Some(ErrorCode::UnknownMember));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_subscriptions_leave_the_consumer_in_one_group() {
+    let fake = Fake::start(1).await;
+    fill(&fake, 1, 10);
+    let mut consumer = Consumer::new(config(&fake));
+    let (first, second) = futures_util::future::join(consumer.subscribe("t", "f"), consumer.subscribe("t", "g")).await;
+    first.unwrap();
+    second.unwrap();
+    assert!(fake.world.lock().coordinator.groups["f"].members.is_empty());
+    assert_eq!(members(&fake), 1);
+    assert_eq!(next(&mut consumer).await.offset, 0);
+}

@@ -4,8 +4,6 @@
 mod late_offsets;
 mod task;
 
-pub(super) use task::join;
-
 use super::fetcher::ConsumerInner;
 use super::membership::{AssignedPartition, Heartbeat};
 use super::positions::{Key, Reached};
@@ -75,7 +73,7 @@ const STATIC_LEAVE_EPOCH: i32 = -2;
 pub(super) struct GroupState {
     pub(super) progress: Progress,
     joined: Option<Joined>,
-    /// The task of the previous group, until it is known to have ended.
+    /// The task of the previous group, until it is known to have ended. The lock is held while the consumer leaves or joins a group.
     leaving: Arc<tokio::sync::Mutex<Option<MemberTask>>>,
     /// The error that ended the membership, until it is returned to the application.
     failure: Option<Error>,
@@ -148,12 +146,24 @@ pub(super) struct Group {
 pub(super) async fn leave(shared: &ConsumerInner) -> Result<(), Error> {
     let leaving = shared.state.lock().group.leaving.clone();
     let mut leaving = leaving.lock().await;
+    end_membership(shared, &mut leaving).await
+}
+
+/// Leaves the previous group and joins this one. Concurrent calls take turns, because two tasks would share the consumer's partitions.
+pub(super) async fn subscribe(shared: &Arc<ConsumerInner>, topics: Topics, name: &str) -> Result<(), Error> {
+    let leaving = shared.state.lock().group.leaving.clone();
+    let mut leaving = leaving.lock().await;
+    end_membership(shared, &mut leaving).await?;
+    task::join(shared, topics, name).await
+}
+
+async fn end_membership(shared: &ConsumerInner, leaving: &mut Option<MemberTask>) -> Result<(), Error> {
     let joined = shared.state.lock().group.joined.take();
     if let Some(Joined { group, task }) = joined {
         group.request_leave();
         *leaving = Some(task);
     }
-    wait_for_end(&mut leaving).await
+    wait_for_end(leaving).await
 }
 
 /// If this is cancelled, the task stays for the next call. Until it ends, it commits and drops whatever partitions the consumer has.

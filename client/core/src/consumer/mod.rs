@@ -119,13 +119,14 @@ impl Consumer {
     /// group's session timeout (45 s by default), and it gets them again if it rejoins in time. Each member needs an id of its own.
     /// If its process was killed, it can rejoin only after that timeout.
     ///
-    /// A consumer is in one group at a time, so this leaves the previous group. Do not also [`assign`](Consumer::assign) partitions
-    /// of these topics. Errors: the group refuses the member, or there is no success within `request.timeout.ms`. If another member
+    /// A consumer is in one group at a time, so this leaves the previous group, and concurrent calls take turns. Do not also
+    /// [`assign`](Consumer::assign) partitions of these topics.
+    ///
+    /// Errors: the group refuses the member, or there is no success within `request.timeout.ms`. If another member
     /// has the instance id, this tries for at least a minute. [`Error::AmbiguousTopic`]: two clusters have one of the topics.
     pub async fn subscribe(&self, topics: impl Into<Topics>, group: &str) -> Result<(), Error> {
         let topics = topics.into();
-        group::leave(&self.shared).await?;
-        group::join(&self.shared, topics, group).await
+        group::subscribe(&self.shared, topics, group).await
     }
 
     /// Commits the positions in the partitions that this group member owns. Every record that was returned so far counts as processed.

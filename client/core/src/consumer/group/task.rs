@@ -27,7 +27,7 @@ use uuid::Uuid;
 
 /// Joins a group, and returns when the coordinator has accepted the member. Errors: a permanent refusal, or no success within
 /// `request.timeout.ms`. If another member has the instance id, it tries for at least [`INSTANCE_PATIENCE_MS`].
-pub(in crate::consumer) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str) -> Result<(), Error> {
+pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str) -> Result<(), Error> {
     let config = &shared.config;
     shared.cluster.refuse_namesakes(topics.names()).await?;
     shared.cluster.edit_routes(|routes| routes.group_topics = topics.names().iter().cloned().collect());
