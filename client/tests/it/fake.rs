@@ -60,6 +60,8 @@ pub(crate) struct Partition {
     pub(crate) cut_at: Option<u64>,
     /// Records are refused with this error.
     pub(crate) refuses: Option<ErrorCode>,
+    /// So many lookups of offsets are refused, with an error that allows a retry.
+    pub(crate) refused_lookups: usize,
     /// A batch that is written just before the end is next looked up.
     pub(crate) written_before_end: Option<Vec<u8>>,
     /// What its leaders know of idempotent producers.
@@ -499,6 +501,10 @@ impl data::data_server::Data for Node {
             }
             match world.led(self.id, &asked.topic_id, asked.partition, asked.leader_epoch) {
                 Err(error) => listed.error = Some(error.into()),
+                Ok(state) if state.refused_lookups > 0 => {
+                    state.refused_lookups -= 1;
+                    listed.error = Some(ApiError::new(ErrorCode::OffsetNotAvailable, "scripted").into());
+                }
                 Ok(state) => {
                     if let Some(batch) = state.written_before_end.take_if(|_| asked.timestamp_ms == -1) {
                         state.append(&batch);

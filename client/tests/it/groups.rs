@@ -3,7 +3,7 @@
 use crate::fake::groups::{Group, Member};
 use crate::fake::{Fake, eventually};
 use client::admin::wire_groups::Offset;
-use client::{Admin, ClientConfig, Compression, Consumer, ConsumerConfig, ConsumerRecord, Error, Topics};
+use client::{Admin, ClientConfig, Compression, Consumer, ConsumerConfig, ConsumerRecord, Error, Start, Topics};
 use protocol::batch::BatchBuilder;
 use protocol::error::ErrorCode;
 use std::collections::BTreeSet;
@@ -308,4 +308,71 @@ async fn concurrent_subscriptions_leave_the_consumer_in_one_group() {
     assert!(fake.world.lock().coordinator.groups["f"].members.is_empty());
     assert_eq!(members(&fake), 1);
     assert_eq!(next(&mut consumer).await.offset, 0);
+}
+
+/// A member that has committed offset 25 of the only partition, and then sought its start. So many lookups of that are refused.
+async fn seeking_back(fake: &Fake, config: ConsumerConfig, refused_lookups: usize) -> Consumer {
+    fill(fake, 1, 100);
+    let mut consumer = member(config.set("auto.commit.interval.ms", "60000").unwrap()).await;
+    for _ in 0..25 {
+        next(&mut consumer).await;
+    }
+    consumer.commit().await.unwrap();
+    fake.with("t", 0, |p| p.refused_lookups = refused_lookups);
+    assert!(consumer.seek("t", 0, Start::Earliest));
+    consumer
+}
+
+/// The fake coordinator gives the only partition to the first instance id in the alphabet.
+fn instance(fake: &Fake, id: &str) -> ConsumerConfig {
+    config(fake).set("group.instance.id", id).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_or_dropped_consumer_commits_a_seek_that_is_still_looked_up() {
+    for is_closed in [true, false] {
+        let fake = Fake::start(1).await;
+        let consumer = seeking_back(&fake, config(&fake), 3).await;
+        if is_closed {
+            consumer.close().await.unwrap();
+        } else {
+            drop(consumer);
+        }
+        eventually(|| members(&fake) == 0).await;
+        assert_eq!(with_group(&fake, |group| group.offsets.values().copied().collect::<Vec<_>>()), [0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn close_fails_and_leaves_if_the_offset_of_a_seek_is_not_found_in_time() {
+    let fake = Fake::start(1).await;
+    let hasty = config(&fake).set("request.timeout.ms", "800").unwrap();
+    let error = seeking_back(&fake, hasty, usize::MAX).await.close().await.unwrap_err();
+    assert!(matches!(error, Error::Timeout { request: "commit", .. }), "{error}");
+    assert_eq!(members(&fake), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handover_commits_a_seek_that_is_still_looked_up() {
+    let fake = Fake::start(1).await;
+    let first = seeking_back(&fake, instance(&fake, "b"), usize::MAX).await;
+    let mut second = member(instance(&fake, "a")).await;
+    // Seeks are refused once the handover's commit has begun.
+    eventually(|| !first.seek("t", 0, Start::Earliest)).await;
+    fake.with("t", 0, |p| p.refused_lookups = 0);
+    assert_eq!(next(&mut second).await.offset, 0);
+    first.close().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handover_that_cannot_wait_for_a_seek_is_reported_by_the_next_read_or_by_close() {
+    for reads in [true, false] {
+        let fake = Fake::start(1).await;
+        let hasty = instance(&fake, "b").set("request.timeout.ms", "800").unwrap();
+        let mut first = seeking_back(&fake, hasty, usize::MAX).await;
+        let mut second = member(instance(&fake, "a")).await;
+        assert_eq!(next(&mut second).await.offset, 25);
+        let error = if reads { first.try_recv().unwrap().unwrap_err() } else { first.close().await.unwrap_err() };
+        assert_eq!(error.code(), Some(ErrorCode::OffsetNotAvailable), "{error}");
+    }
 }

@@ -7,6 +7,7 @@ use super::epoch_lookup;
 use super::epoch_search::Before;
 use super::group::GroupState;
 use super::positions::{After, Ask, Key, Marks, Positions, Reached, Work};
+use super::progress::Awaited;
 use super::record::{ConsumerRecord, Skipped, Start};
 use crate::cluster::{Cluster, Refused};
 use crate::config::ConsumerConfig;
@@ -60,6 +61,10 @@ impl State {
     pub(super) fn next_item(&mut self) -> (Option<Result<ConsumerRecord, Error>>, bool) {
         if self.group.progress.begin_read(&mut self.positions) {
             self.group.request_rewind();
+        }
+        if let Some(error) = self.group.lost_seek.take() {
+            self.group.delivered(None);
+            return (Some(Err(error)), false);
         }
         let mut has_room = false;
         let next = loop {
@@ -131,7 +136,7 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    /// Runs until the consumer is dropped.
+    /// Runs until the consumer is dropped, and its last commit waits for no lookup.
     pub(super) async fn run(shared: Arc<ConsumerInner>) {
         let mut changes = shared.cluster.changes();
         let (calls, epoch_lookups) = (FuturesUnordered::new(), FuturesUnordered::new());
@@ -142,7 +147,7 @@ impl Fetcher {
             fetcher.start(now);
             let next = {
                 let state = fetcher.shared.state.lock();
-                if state.closed {
+                if state.closed && state.group.progress.unresolved(&state.positions, Awaited::All).is_none() {
                     return;
                 }
                 state.positions.next_event()

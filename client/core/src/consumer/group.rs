@@ -7,7 +7,7 @@ mod task;
 use super::fetcher::ConsumerInner;
 use super::membership::{AssignedPartition, Heartbeat};
 use super::positions::{Key, Reached};
-use super::progress::{OffsetToCommit, Progress};
+use super::progress::{Awaited, OffsetToCommit, Progress};
 use super::record::ConsumerRecord;
 use crate::config::ConsumerConfig;
 use crate::coordinator::Coordinator;
@@ -24,6 +24,7 @@ use protocol::rpc::pb::txn::v1 as txn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+use std::task::Waker;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use transport::machine;
@@ -77,6 +78,8 @@ pub(super) struct GroupState {
     leaving: Arc<tokio::sync::Mutex<Option<MemberTask>>>,
     /// The error that ended the membership, until it is returned to the application.
     failure: Option<Error>,
+    /// The error for a seek that a handover may have lost, until it is returned to the application.
+    pub(super) lost_seek: Option<Error>,
 }
 
 type MemberTask = JoinHandle<Result<(), Error>>;
@@ -218,24 +221,16 @@ impl Group {
         self.wake.notify_one();
     }
 
-    /// Commits what the application is done with. Errors: a refusal that no retry can change, or no success within `request.timeout.ms`.
-    async fn commit(&self, shared: &ConsumerInner) -> Result<(), Error> {
-        self.commit_with_retries(shared, false).await
-    }
-
-    /// Like [`Group::commit`], but also waits for the offsets of seeks. The other partitions are committed first.
-    pub(super) async fn commit_all(&self, shared: &ConsumerInner) -> Result<(), Error> {
-        self.commit_with_retries(shared, true).await
-    }
-
-    async fn commit_with_retries(&self, shared: &ConsumerInner, awaits_seeks: bool) -> Result<(), Error> {
+    /// Commits what the application is done with, and waits for the `awaited` offsets of seeks. The other partitions are committed
+    /// first. Errors: a refusal that no retry can change, or no success within `request.timeout.ms`.
+    pub(super) async fn commit(&self, shared: &ConsumerInner, awaited: Awaited) -> Result<(), Error> {
         let _one_at_a_time = self.committing.lock().await;
         let (clock, config) = (shared.cluster.clock(), shared.cluster.config());
         let (begun, mut dice, mut attempt) = (clock.now(), Dice::new(machine::random()), 0);
         loop {
-            let (member_epoch, done, unresolved) = self.uncommitted(shared);
+            let (member_epoch, done, unresolved) = self.uncommitted(shared, awaited);
             let outcome = self.commit_offsets(shared, member_epoch, &done).await;
-            let Some(error) = outcome.err().or(unresolved.filter(|_| awaits_seeks)) else { return Ok(()) };
+            let Some(error) = outcome.err().or(unresolved) else { return Ok(()) };
             attempt += 1;
             if error.code.next() == Next::GiveUp {
                 return Err(refused("commit", error));
@@ -252,10 +247,10 @@ impl Group {
 
     /// The offsets to commit, and a member epoch in which this member owned their partitions. The coordinator uses the epoch to
     /// reject the commit if a partition has been reassigned since. The error, which is retriable, says that an offset is still missing.
-    fn uncommitted(&self, shared: &ConsumerInner) -> (i32, Vec<OffsetToCommit>, Option<ApiError>) {
+    fn uncommitted(&self, shared: &ConsumerInner, awaited: Awaited) -> (i32, Vec<OffsetToCommit>, Option<ApiError>) {
         let member_epoch = self.epoch.load(Ordering::Acquire);
         let state = shared.state.lock();
-        let unresolved = state.group.progress.unresolved(&state.positions).map(|Key { topic, partition }| {
+        let unresolved = state.group.progress.unresolved(&state.positions, awaited).map(|Key { topic, partition }| {
             let text = format!("{topic}/{partition}: the offset to continue at is not known yet");
             ApiError::new(ErrorCode::OffsetNotAvailable, text)
         });
@@ -301,7 +296,7 @@ impl Group {
             state.group.progress.replays(&state.positions)
         };
         self.commit_offsets(shared, member_epoch, &replays).await?;
-        let (member_epoch, done, unresolved) = self.uncommitted(shared);
+        let (member_epoch, done, unresolved) = self.uncommitted(shared, Awaited::All);
         // Losing a partition after this check is harmless: its new owner waits for the transaction's outcome before it reads.
         if shared.state.lock().group.progress.has_lost_input() {
             return Ok(Err(Error::InputLost));
@@ -348,12 +343,32 @@ impl Group {
     }
 
     /// Commits if `enable.auto.commit` is set, and logs a failure.
-    async fn commit_automatically(&self, shared: &ConsumerInner) {
-        if shared.config.auto_commit
-            && let Err(error) = self.commit(shared).await
-        {
-            tracing::warn!(target: LOG_TARGET, group = %self.name, %error, "offsets are not committed, so some records may be read again");
+    async fn commit_automatically(&self, shared: &ConsumerInner, awaited: Awaited) -> Result<(), Error> {
+        if !shared.config.auto_commit {
+            return Ok(());
         }
+        self.commit(shared, awaited).await.inspect_err(|error| {
+            tracing::warn!(target: LOG_TARGET, group = %self.name, %error, "offsets are not committed, so some records may be read again");
+        })
+    }
+
+    /// The automatic commit before these partitions go to other members. Its failure can only repeat records, unless it has a seek to
+    /// wait for. Then the application is told, because it may count on reading records again.
+    async fn commit_before_handover(&self, shared: &ConsumerInner, keys: &[Key]) {
+        let awaits_seek = {
+            let mut state = shared.state.lock();
+            state.group.progress.seal(keys);
+            state.group.progress.unresolved(&state.positions, Awaited::Sealed).is_some()
+        };
+        let outcome = self.commit_automatically(shared, Awaited::Sealed).await;
+        let Some(error) = outcome.err().filter(|_| awaits_seek) else { return };
+        let text =
+            format!("a partition goes to another member, which may continue as if there had been no seek ({error})");
+        let mut state = shared.state.lock();
+        state.group.lost_seek = Some(refused("commit a seek", ApiError::new(ErrorCode::OffsetNotAvailable, text)));
+        let waker = state.waker.take();
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
     }
 
     /// Fetches the group's committed offsets for these partitions. Topics that the brokers do not know are left out. It retries
@@ -435,12 +450,6 @@ impl Group {
         if let Err(error) = self.coordinator.ask(&request, Node::heartbeat).await {
             tracing::debug!(target: LOG_TARGET, group = %self.name, %error, "the group does not know yet that a member has left");
         }
-    }
-
-    async fn commit_and_leave(&self, shared: &ConsumerInner, member_epoch: i32) -> Result<(), Error> {
-        let committed = if shared.config.auto_commit { self.commit(shared).await } else { Ok(()) };
-        self.send_leave(member_epoch).await;
-        committed
     }
 }
 

@@ -29,6 +29,7 @@ use futures_util::Stream;
 use group::GroupState;
 use parking_lot::Mutex;
 use positions::{Key, Positions, Reached, Settings};
+use progress::Awaited;
 use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::rpc::pb::data::v1::ListOffsetsRequest;
 use std::collections::BTreeMap;
@@ -137,7 +138,7 @@ impl Consumer {
     /// group with uncommitted records, even if it has rejoined. Those records are read again. Keep reading, and commits succeed again.
     pub async fn commit(&self) -> Result<(), Error> {
         let group = self.begin_commit().ok_or(Error::NoGroup)?;
-        let outcome = group.commit_all(&self.shared).await;
+        let outcome = group.commit(&self.shared, Awaited::All).await;
         let mut state = self.shared.state.lock();
         let state = &mut *state;
         state.group.delivered(None);
@@ -154,22 +155,27 @@ impl Consumer {
 
     /// Closes the consumer. Every record that was returned counts as processed, and with `enable.auto.commit` is committed. The
     /// consumer leaves its group, so that other members get its partitions at once. Dropping a consumer does the same in the
-    /// background, except that the last record does not count as processed. Errors: those of [`Consumer::commit`].
+    /// background, except that the last record does not count as processed. Both wait for the offset of a seek, as
+    /// [`Consumer::commit`] does. Errors: those of that method, and a lost seek that [`Consumer::recv`] has not reported yet.
     pub async fn close(self) -> Result<(), Error> {
         let commits = self.begin_commit().is_some() && self.shared.config.auto_commit;
         group::leave(&self.shared).await?;
-        let was_removed = self.shared.state.lock().group.progress.was_just_removed();
-        if commits && was_removed { Err(group::removed()) } else { Ok(()) }
+        let mut state = self.shared.state.lock();
+        if commits && state.group.progress.was_just_removed() {
+            return Err(group::removed());
+        }
+        state.group.lost_seek.take().map_or(Ok(()), Err)
     }
 
-    /// Continues an assigned partition at `start`. Returns false if it is not assigned.
+    /// Continues an assigned partition at `start`. Returns false if it is not assigned, or is already being handed over
+    /// to another member. With `enable.auto.commit`, a later handover commits the seek first.
     ///
     /// An aborted transaction rewinds no further than to here. Only if an error had stopped the partition do the uncommitted records
     /// before the seek come again, and the error with them.
     pub fn seek(&self, topic: &str, partition: u32, start: Start) -> bool {
         let key = Key { topic: topic.into(), partition };
         let mut state = self.shared.state.lock();
-        let assigned = state.positions.marks(&key).is_some();
+        let assigned = state.positions.marks(&key).is_some() && !state.group.progress.is_sealed(&key);
         if assigned {
             let state = &mut *state;
             state.group.progress.seek(&key, &state.positions);
@@ -193,7 +199,8 @@ impl Consumer {
 
     /// Waits for the next record. An error stops its partition until a seek, not the consumer. Errors: [`Error::OffsetOutOfRange`],
     /// [`Error::LogTruncated`], [`Error::StartUnverified`], [`Error::TopicReplaced`], [`Error::Undecodable`] (seek to its `next` to skip
-    /// such records), and refusals that no retry can change.
+    /// such records), and refusals that no retry can change. The code `OffsetNotAvailable` stops nothing: it says that a partition
+    /// was handed over although the offset of its seek could not be looked up and committed within `request.timeout.ms`.
     pub async fn recv(&mut self) -> Result<ConsumerRecord, Error> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }

@@ -158,6 +158,8 @@ struct Position {
     report: Option<Error>,
     /// The end of the undecodable batch at which the partition has stopped. A seek to there keeps its epoch.
     undecodable_end: Option<Reached>,
+    /// The partition goes to another member, so nothing is fetched, even after a seek.
+    is_revoked: bool,
 }
 
 impl Position {
@@ -311,6 +313,7 @@ impl Positions {
         let topic = self.partitions.get(&key).and_then(|p| p.topic);
         let skipped = self.partitions.get(&key).and_then(|p| p.undecodable_end);
         let epoch = skipped.filter(|end| start == Start::Offset(end.offset)).and_then(|end| end.epoch);
+        let is_revoked = self.partitions.get(&key).is_some_and(|p| p.is_revoked);
         self.remove(&key);
         self.next_generation += 1;
         let (start, offset) = match start {
@@ -318,7 +321,7 @@ impl Positions {
             other => (Some(other), 0),
         };
         let (generation, deliver, fetch) = (self.next_generation, offset, offset);
-        let position = Position { generation, topic, start, deliver, fetch, ..Position::default() };
+        let position = Position { generation, topic, start, deliver, fetch, is_revoked, ..Position::default() };
         self.partitions.insert(key, Position { last_epoch: epoch, deliver_epoch: epoch, ..position });
     }
 
@@ -351,6 +354,20 @@ impl Positions {
             position.queue.clear();
             position.report = None;
             (position.state, position.generation) = (State::Stopped, self.next_generation);
+        }
+    }
+
+    /// Stops reading a partition until it is removed. A starting point is still looked up, so that it can be committed.
+    pub(super) fn revoke(&mut self, key: &Key) {
+        let was_stopped = self.is_stopped(key);
+        self.stop(key);
+        let Some(position) = self.partitions.get_mut(key) else { return };
+        position.is_revoked = true;
+        if position.overtaken.take().is_some() {
+            // The next owner gets the old position, and so reports all that was deleted unread.
+            position.start = None;
+        } else if position.start.is_some() && !was_stopped {
+            position.state = State::Ready;
         }
     }
 
@@ -402,7 +419,7 @@ impl Positions {
             let ask = match p.start {
                 Some(start) => Ask::Offset(start),
                 None if p.search.needs_log_start() => Ask::Offset(Start::Earliest),
-                None if room => Ask::Records { offset: p.fetch, last_epoch: p.epoch_to_check() },
+                None if room && !p.is_revoked => Ask::Records { offset: p.fetch, last_epoch: p.epoch_to_check() },
                 None => return None,
             };
             due.then(|| Work { key: key.clone(), generation: p.generation, ask })

@@ -26,6 +26,8 @@ struct Owned {
     first: Option<u64>,
     /// The position comes from a seek that is not committed.
     is_sought: bool,
+    /// The last commit of the partition has begun, and could miss a further seek.
+    is_sealed: bool,
     input: Input,
     /// The number of the rewind that the partition waits for. Nothing is committed for it meanwhile.
     rewind: Option<u64>,
@@ -75,6 +77,16 @@ impl Removal {
             self.ends.remove(key);
         }
     }
+}
+
+/// The partitions for whose offsets a commit waits while they are looked up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Awaited {
+    /// None, because a later commit covers them.
+    Nothing,
+    /// Those for which this is the last commit.
+    Sealed,
+    All,
 }
 
 /// The position after the last processed record of a partition.
@@ -163,6 +175,20 @@ impl Progress {
             owned.forget_offer();
         }
         self.is_marked = false;
+    }
+
+    /// The last commit of these partitions begins.
+    pub(super) fn seal(&mut self, keys: &[Key]) {
+        for key in keys {
+            if let Some(owned) = self.owned.get_mut(key) {
+                owned.is_sealed = true;
+            }
+        }
+    }
+
+    /// Whether it is too late for a seek in this partition.
+    pub(super) fn is_sealed(&self, key: &Key) -> bool {
+        self.owned.get(key).is_some_and(|owned| owned.is_sealed)
     }
 
     /// The application asks for a record. After an abort it keeps those that it holds. But if some of them come again anyway or may
@@ -263,14 +289,18 @@ impl Progress {
 
     /// A partition that a commit would leave out because its offset is still being looked up, although it has a seek or input to commit.
     /// The lookup of a stopped partition never ends, so only a transaction with input from it must not commit.
-    pub(super) fn unresolved(&self, positions: &Positions) -> Option<Key> {
+    pub(super) fn unresolved(&self, positions: &Positions, awaited: Awaited) -> Option<Key> {
+        let is_awaited = |owned: &Owned| awaited == Awaited::All || (awaited == Awaited::Sealed && owned.is_sealed);
         let is_unresolved = |key: &Key, owned: &Owned| {
             let has_input = owned.input.held || owned.input.read;
             let is_due =
                 if positions.is_stopped(key) { has_input && self.in_transaction } else { has_input || owned.is_sought };
             is_due && owned.rewind.is_none() && positions.marks(key).is_some() && positions.position(key).is_none()
         };
-        self.owned.iter().find(|(key, owned)| is_unresolved(key, owned)).map(|(key, _)| key.clone())
+        self.owned
+            .iter()
+            .find(|(key, owned)| is_awaited(owned) && is_unresolved(key, owned))
+            .map(|(key, _)| key.clone())
     }
 
     /// The application commits, so the record in progress counts as processed.
@@ -560,16 +590,23 @@ mod tests {
         let (mut progress, mut positions) = holding();
         progress.begin(key(1), Uuid::nil(), None);
         positions.seek(key(1), crate::Start::Latest);
-        assert_eq!(progress.unresolved(&positions), None);
+        assert_eq!(progress.unresolved(&positions, Awaited::All), None);
         progress.seek(&key(0), &positions);
         positions.seek(key(0), crate::Start::Latest);
-        assert_eq!(progress.unresolved(&positions), Some(key(0)));
+        assert_eq!(progress.unresolved(&positions, Awaited::All), Some(key(0)));
+        assert_eq!(
+            progress.unresolved(&positions, Awaited::Sealed),
+            None,
+            "a partition that is kept delays no handover"
+        );
+        progress.seal(&[key(0)]);
+        assert_eq!(progress.unresolved(&positions, Awaited::Sealed), Some(key(0)));
         positions.stop(&key(0));
-        assert_eq!(progress.unresolved(&positions), None, "no offset will come");
+        assert_eq!(progress.unresolved(&positions, Awaited::All), None, "no offset will come");
         progress.begin_transaction();
-        assert_eq!(progress.unresolved(&positions), Some(key(0)), "record 5 would count twice");
+        assert_eq!(progress.unresolved(&positions, Awaited::All), Some(key(0)), "record 5 would count twice");
         positions.resume(key(0), Reached { offset: 9, epoch: None });
-        assert_eq!(progress.unresolved(&positions), None);
+        assert_eq!(progress.unresolved(&positions, Awaited::All), None);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::{Group, Joined, LEAVE_EPOCH, LOG_TARGET, StartingPoint, Topics, refus
 use crate::consumer::fetcher::ConsumerInner;
 use crate::consumer::membership::{Action, AssignedPartition, Membership, Settings};
 use crate::consumer::positions::Key;
+use crate::consumer::progress::Awaited;
 use crate::consumer::record::Start;
 use crate::coordinator::Coordinator;
 use crate::error::{Effect, Error};
@@ -163,7 +164,11 @@ impl Task {
             }
             if self.group.is_leaving.load(Ordering::Acquire) {
                 (self.heartbeat, self.change, self.rewinding, self.commit) = (None, None, None, None);
-                let committed = self.group.commit_and_leave(&self.shared, self.group.leave_epoch()).await;
+                let keys = self.shared.state.lock().group.progress.keys();
+                self.stop_reading(keys.iter());
+                self.shared.state.lock().group.progress.seal(&keys);
+                let committed = self.group.commit_automatically(&self.shared, Awaited::Sealed).await;
+                self.group.send_leave(self.group.leave_epoch()).await;
                 self.give_up_partitions();
                 return committed;
             }
@@ -197,7 +202,9 @@ impl Task {
                 self.change = Some(Box::pin(take));
             }
             Action::Commit if self.commit.is_none() => {
-                self.commit = Some(Box::pin(async move { group.commit_automatically(&shared).await }));
+                self.commit = Some(Box::pin(async move {
+                    group.commit_automatically(&shared, Awaited::Nothing).await.ok();
+                }));
             }
             Action::Commit => {}
             Action::Lose => {
@@ -212,8 +219,9 @@ impl Task {
                 let keys = shared.state.lock().group.progress.keys();
                 self.stop_reading(keys.iter());
                 let leave = async move {
+                    group.commit_before_handover(&shared, &keys).await;
                     // Others are to get the partitions at once, even if the member has an instance id.
-                    group.commit_and_leave(&shared, LEAVE_EPOCH).await.ok();
+                    group.send_leave(LEAVE_EPOCH).await;
                     Ok::<_, ApiError>(Changed::Left)
                 };
                 self.change = Some(Box::pin(leave));
@@ -221,10 +229,11 @@ impl Task {
         }
     }
 
-    /// The application gets nothing more from these partitions.
+    /// The application gets no more records from these partitions. The offsets of their seeks are still looked up.
     fn stop_reading<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
         let mut state = self.shared.state.lock();
-        keys.for_each(|key| state.positions.stop(key));
+        keys.for_each(|key| state.positions.revoke(key));
+        self.shared.wake.notify_one();
     }
 
     /// Commits partitions that are given up, once the application is done with their last record.
@@ -244,8 +253,9 @@ impl Task {
             return;
         }
         let (shared, group) = (self.shared.clone(), self.group.clone());
+        let keys: Vec<Key> = parts.iter().map(|part| part.key.clone()).collect();
         self.change = Some(Box::pin(async move {
-            group.commit_automatically(&shared).await;
+            group.commit_before_handover(&shared, &keys).await;
             Ok::<_, ApiError>(Changed::Released(parts))
         }));
     }
@@ -381,6 +391,8 @@ impl Task {
             state.positions.remove(&key);
             state.group.progress.end(&key);
         }
+        // The fetcher of a dropped consumer may still be running for one of them.
+        self.shared.wake.notify_one();
     }
 
     /// Drops the partitions of a member that was removed, which its next commit reports.

@@ -97,6 +97,18 @@ fn a_time_starts_at_an_end_only_if_the_same_leader_has_no_such_record_afterwards
 }
 
 #[test]
+fn a_revoked_partition_is_looked_up_but_not_fetched() {
+    let mut positions = positions();
+    positions.seek(key(0), Start::Earliest);
+    positions.revoke(&key(0));
+    positions.resolved(&only_work(&positions, 0), Some(5));
+    assert_eq!(positions.position(&key(0)), Some(5));
+    assert!(positions.work(0).is_empty());
+    positions.seek(key(0), Start::Offset(3));
+    assert!(positions.work(0).is_empty(), "a seek does not undo the revocation");
+}
+
+#[test]
 fn a_named_position_takes_the_epoch_before_it_from_a_lookup() {
     let mut positions = positions();
     positions.seek(key(0), Start::Offset(5));
