@@ -365,11 +365,12 @@ async fn a_handover_commits_a_seek_that_is_still_looked_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handover_that_cannot_wait_for_a_seek_is_reported_by_the_next_read_or_by_close() {
-    for reads in [true, false] {
+async fn a_handover_that_cannot_commit_a_seek_is_reported_by_the_next_read_or_by_close() {
+    for (reads, is_found) in [(true, false), (false, false), (true, true)] {
         let fake = Fake::start(1).await;
         let hasty = instance(&fake, "b").set("request.timeout.ms", "800").unwrap();
-        let mut first = seeking_back(&fake, hasty, usize::MAX).await;
+        let mut first = seeking_back(&fake, hasty, if is_found { 0 } else { usize::MAX }).await;
+        fake.world.lock().coordinator.refuses_commits = is_found;
         let mut second = member(instance(&fake, "a")).await;
         assert_eq!(next(&mut second).await.offset, 25);
         let error = if reads { first.try_recv().unwrap().unwrap_err() } else { first.close().await.unwrap_err() };

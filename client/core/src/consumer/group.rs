@@ -352,19 +352,16 @@ impl Group {
         })
     }
 
-    /// The automatic commit before these partitions go to other members. Its failure can only repeat records, unless it has a seek to
-    /// wait for. Then the application is told, because it may count on reading records again.
+    /// The automatic commit before these partitions go to other members. Its failure can only repeat records, unless it had a seek to
+    /// commit. Then the application is told, because it may count on reading records again.
     async fn commit_before_handover(&self, shared: &ConsumerInner, keys: &[Key]) {
-        let awaits_seek = {
-            let mut state = shared.state.lock();
-            state.group.progress.seal(keys);
-            state.group.progress.unresolved(&state.positions, Awaited::Sealed).is_some()
-        };
-        let outcome = self.commit_automatically(shared, Awaited::Sealed).await;
-        let Some(error) = outcome.err().filter(|_| awaits_seek) else { return };
-        let text =
-            format!("a partition goes to another member, which may continue as if there had been no seek ({error})");
+        shared.state.lock().group.progress.seal(keys);
+        let Err(error) = self.commit_automatically(shared, Awaited::Sealed).await else { return };
         let mut state = shared.state.lock();
+        let Some(Key { topic, partition }) = state.group.progress.uncommitted_seek(&state.positions) else { return };
+        let text = format!(
+            "{topic}/{partition} goes to another member, which may continue as if there had been no seek ({error})"
+        );
         state.group.lost_seek = Some(refused("commit a seek", ApiError::new(ErrorCode::OffsetNotAvailable, text)));
         let waker = state.waker.take();
         drop(state);

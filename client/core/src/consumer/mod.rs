@@ -200,7 +200,7 @@ impl Consumer {
     /// Waits for the next record. An error stops its partition until a seek, not the consumer. Errors: [`Error::OffsetOutOfRange`],
     /// [`Error::LogTruncated`], [`Error::StartUnverified`], [`Error::TopicReplaced`], [`Error::Undecodable`] (seek to its `next` to skip
     /// such records), and refusals that no retry can change. The code `OffsetNotAvailable` stops nothing: it says that a partition
-    /// was handed over although the offset of its seek could not be looked up and committed within `request.timeout.ms`.
+    /// was handed over although its seek could not be committed within `request.timeout.ms`.
     pub async fn recv(&mut self) -> Result<ConsumerRecord, Error> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }

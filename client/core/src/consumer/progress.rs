@@ -26,6 +26,8 @@ struct Owned {
     first: Option<u64>,
     /// The position comes from a seek that is not committed.
     is_sought: bool,
+    /// The number of the latest seek, until a commit that covers it has succeeded.
+    open_seek: Option<u64>,
     /// The last commit of the partition has begun, and could miss a further seek.
     is_sealed: bool,
     input: Input,
@@ -95,6 +97,8 @@ pub(super) struct OffsetToCommit {
     pub(super) key: Key,
     pub(super) topic_id: Uuid,
     pub(super) reached: Reached,
+    /// The number of the seek that this commits.
+    seek: Option<u64>,
 }
 
 /// The partitions that a member owns, and the application's progress in them.
@@ -118,6 +122,8 @@ pub(super) struct Progress {
     removal: Removal,
     /// The number of the latest rewind.
     rewinds: u64,
+    /// The number of the latest seek.
+    seeks: u64,
 }
 
 impl Progress {
@@ -170,6 +176,8 @@ impl Progress {
     /// not give up the records before it.
     pub(super) fn seek(&mut self, key: &Key, positions: &Positions) {
         let Some(owned) = self.owned.get_mut(key) else { return };
+        self.seeks += 1;
+        owned.open_seek = Some(self.seeks);
         if owned.rewind.take().is_some() || owned.first.is_none() || !positions.is_stopped(key) {
             (owned.first, owned.is_sought) = (None, true);
             owned.forget_offer();
@@ -189,6 +197,15 @@ impl Progress {
     /// Whether it is too late for a seek in this partition.
     pub(super) fn is_sealed(&self, key: &Key) -> bool {
         self.owned.get(key).is_some_and(|owned| owned.is_sealed)
+    }
+
+    /// A partition whose last commit has begun, and whose seek the group may not know of.
+    pub(super) fn uncommitted_seek(&self, positions: &Positions) -> Option<Key> {
+        let is_uncommitted = |key: &Key, owned: &Owned| {
+            let is_at_committed = owned.committed.is_some() && owned.committed == positions.position(key);
+            owned.is_sealed && owned.open_seek.is_some() && !is_at_committed
+        };
+        self.owned.iter().find(|(key, owned)| is_uncommitted(key, owned)).map(|(key, _)| key.clone())
     }
 
     /// The application asks for a record. After an abort it keeps those that it holds. But if some of them come again anyway or may
@@ -282,7 +299,12 @@ impl Progress {
                 reached.offset = reached.offset.min(*offset);
             }
             let is_new = owned.committed != Some(reached.offset);
-            is_new.then(|| OffsetToCommit { key: key.clone(), topic_id: owned.topic_id, reached })
+            is_new.then(|| OffsetToCommit {
+                key: key.clone(),
+                topic_id: owned.topic_id,
+                reached,
+                seek: owned.open_seek,
+            })
         };
         self.owned.iter().filter_map(done).collect()
     }
@@ -345,7 +367,12 @@ impl Progress {
             let offset = owned.first.filter(|_| owned.is_sought && owned.rewind.is_none())?;
             let is_ambiguous = owned.committed.is_none() || owned.committed == positions.position(key);
             let reached = Reached { offset, epoch: None };
-            is_ambiguous.then(|| OffsetToCommit { key: key.clone(), topic_id: owned.topic_id, reached })
+            is_ambiguous.then(|| OffsetToCommit {
+                key: key.clone(),
+                topic_id: owned.topic_id,
+                reached,
+                seek: owned.open_seek,
+            })
         };
         self.owned.iter().filter_map(replay).collect()
     }
@@ -434,10 +461,11 @@ impl Progress {
 
     /// Records that these offsets were committed.
     pub(super) fn committed(&mut self, done: &[OffsetToCommit]) {
-        for OffsetToCommit { key, topic_id, reached } in done {
+        for OffsetToCommit { key, topic_id, reached, seek } in done {
             self.removal.committed(key, reached.offset);
             if let Some(owned) = self.owned.get_mut(key).filter(|owned| owned.topic_id == *topic_id) {
                 owned.committed = Some(reached.offset);
+                owned.open_seek = owned.open_seek.filter(|_| owned.open_seek != *seek);
             }
         }
     }
@@ -607,6 +635,22 @@ mod tests {
         assert_eq!(progress.unresolved(&positions, Awaited::All), Some(key(0)), "record 5 would count twice");
         positions.resume(key(0), Reached { offset: 9, epoch: None });
         assert_eq!(progress.unresolved(&positions, Awaited::All), None);
+    }
+
+    #[test]
+    fn a_seek_is_covered_only_by_a_commit_that_began_after_it() {
+        let (mut progress, mut positions) = holding();
+        progress.delivered(None);
+        let earlier = progress.uncommitted(&positions);
+        progress.seek(&key(0), &positions);
+        positions.seek(key(0), crate::Start::Offset(2));
+        progress.seal(&[key(0)]);
+        progress.committed(&earlier);
+        assert_eq!(progress.uncommitted_seek(&positions), Some(key(0)));
+        let later = progress.uncommitted(&positions);
+        progress.committed(&later);
+        positions.resume(key(0), Reached { offset: 4, epoch: None });
+        assert_eq!(progress.uncommitted_seek(&positions), None, "the records since can only be repeated");
     }
 
     #[test]

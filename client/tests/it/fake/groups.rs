@@ -80,12 +80,21 @@ pub(crate) struct Coordinator {
     pub(crate) refuses: Option<ErrorCode>,
     /// How often that has happened.
     pub(crate) refused: usize,
+    /// Commits are refused, with an error that allows a retry.
+    pub(crate) refuses_commits: bool,
     pub(crate) heartbeat_ms: u32,
 }
 
 impl Default for Coordinator {
     fn default() -> Self {
-        Self { broker: 1, groups: BTreeMap::new(), refuses: None, refused: 0, heartbeat_ms: 100 }
+        Self {
+            broker: 1,
+            groups: BTreeMap::new(),
+            refuses: None,
+            refused: 0,
+            refuses_commits: false,
+            heartbeat_ms: 100,
+        }
     }
 }
 
@@ -179,6 +188,9 @@ impl Groups for Node {
         );
         let request = request.into_inner();
         let mut world = self.fake.world.lock();
+        if world.coordinator.refuses_commits {
+            return Err(refusal(ErrorCode::CoordinatorLoading));
+        }
         let group = world.group(self.id, &request.group)?;
         let mut refused = Vec::new();
         for Offset { topic_id, partition, offset, .. } in request.offsets {
