@@ -117,8 +117,9 @@ impl Reader {
 
     /// The cursor of a new listing, which covers what the topic has now.
     pub(super) async fn begin(&mut self, from: Start, limit: usize) -> Result<Cursor, Error> {
-        let starts = self.offsets(if matches!(from, Start::Time(_)) { from } else { Start::Earliest }).await?;
         let ends = self.ends().await?;
+        // After the ends, or a partition that reaches the time between the two lookups would be left out.
+        let starts = self.offsets(if matches!(from, Start::Time(_)) { from } else { Start::Earliest }).await?;
         let least = if let Start::Offset(offset) = from { offset } else { 0 };
         let span = |(partition, start): (u32, u64)| {
             Some((partition, self.span(start.max(least), *ends.get(&partition)?, limit)))
