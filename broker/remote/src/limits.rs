@@ -97,6 +97,12 @@ pub const CONFIGS_READ_MAX: usize = 5_000;
 /// Groups in one OffsetFetch, so that the response stays within [`RESPONSE_ELEMENTS_MAX`] with 1,000 partitions for each.
 pub const GROUPS_PER_REQUEST: usize = 1_000;
 
+/// Groups times partitions that one cut of a switchover names to find pending offsets. Kafka's answers then take about 10 MB.
+pub const NAMED_OFFSETS_MAX: usize = 500_000;
+
+/// Those of them in one OffsetFetch, unless a single group has more, so that Kafka answers well within [`KAFKA_SILENCE`].
+pub const NAMED_OFFSETS_PER_REQUEST: usize = 50_000;
+
 /// Partitions of Kafka's `__consumer_offsets` that are checked if the login may not describe it. Kafka's default is 50.
 pub const OFFSETS_PARTITIONS_MAX: u32 = 500;
 

@@ -5,7 +5,8 @@
 use super::calls;
 use super::catalog::Configs;
 use super::ends::{self, Answers, Mark, Marks};
-use super::layout::{self, Layout};
+use super::layout::{self, Groups, Layout};
+use super::offsets::{self, Quiet, Requests};
 use super::survey::Survey;
 use crate::errors::some_of;
 use crate::limits::KAFKA_CUT;
@@ -64,7 +65,8 @@ async fn ask(pool: &Pool, survey: &Survey, orders: &Orders, is_switching: bool) 
     // Stable offsets are refused while any transaction has one pending, which in a running pipeline is most of the time. The others are
     // the last committed ones, and only a switchover needs to know that none will follow.
     let requests = match &survey.groups {
-        Ok(groups) => ends::fetch_offsets(groups, terms, is_switching),
+        Ok(groups) if is_switching => stable_offsets(pool, survey, groups).await?,
+        Ok(groups) => offsets::committed(groups, terms),
         Err(_) if terms.groups.0.is_empty() => Vec::new(),
         Err(why) => return Err(why.clone()),
     };
@@ -85,6 +87,19 @@ async fn ask(pool: &Pool, survey: &Survey, orders: &Orders, is_switching: bool) 
         ends::check_transactions(&transactions)?;
     }
     Ok(Answers { offsets, starts, high_watermarks, last_stable: last_stable?, log_ends, transactions, topics })
+}
+
+/// If the link is too large to name every partition for every group, `__consumer_offsets` shows which groups have nothing pending.
+async fn stable_offsets(pool: &Pool, survey: &Survey, groups: &Groups) -> Result<Requests, String> {
+    let Survey { layout, terms, .. } = survey;
+    if let Ok(requests) = offsets::stable(layout, groups, terms, &Quiet::default()) {
+        return Ok(requests);
+    }
+    let topics = layout.offsets_topic.iter().cloned().collect();
+    let part = Layout { topics, brokers: layout.brokers.clone(), ..Layout::default() };
+    let high_watermarks = marks(pool, &part, Mark::HighWatermark).await?;
+    let last_stable = marks(pool, &part, Mark::LastStable).await?;
+    offsets::stable(layout, groups, terms, &Quiet::read(layout, &high_watermarks, &last_stable))
 }
 
 async fn high_watermarks(pool: &Pool, survey: &Survey, orders: &Orders) -> Result<Marks, String> {

@@ -5,9 +5,8 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use super::layout::{self, Groups, Layout};
+use super::layout::Layout;
 use crate::errors::{code_name, quoted};
-use crate::limits::GROUPS_PER_REQUEST;
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use protocol::metadata::links::Terms;
@@ -76,25 +75,6 @@ pub(super) fn marks(layout: &Layout, answers: &[(i32, ListOffsetsResponse)]) -> 
         marks.insert(*id, (0..).take(topic.leaders.len()).map(offset).collect::<Result<_, _>>()?);
     }
     Ok(marks)
-}
-
-/// Requests for all offsets of the link's groups. `require_stable`: fail while a transaction is about to change one.
-pub(super) fn fetch_offsets(groups: &Groups, terms: &Terms, require_stable: bool) -> Vec<(i32, OffsetFetchRequest)> {
-    let mut by_coordinator: BTreeMap<i32, Vec<OffsetFetchRequestGroup>> = BTreeMap::new();
-    for (name, group) in layout::selected(groups, terms) {
-        let asked = OffsetFetchRequestGroup { group_id: name.clone(), topics: None, ..Default::default() };
-        by_coordinator.entry(group.coordinator).or_default().push(asked);
-    }
-    let mut requests = Vec::new();
-    for (coordinator, groups) in by_coordinator {
-        for some in groups.chunks(GROUPS_PER_REQUEST) {
-            requests.push((
-                coordinator,
-                OffsetFetchRequest { groups: some.to_vec(), require_stable, ..Default::default() },
-            ));
-        }
-    }
-    requests
 }
 
 pub(super) fn list_transactions(layout: &Layout, terms: &Terms) -> Vec<(i32, ListTransactionsRequest)> {

@@ -28,6 +28,8 @@ pub(super) struct Layout {
     pub(super) topics: BTreeMap<Uuid, Topic>,
     /// Whether a partition of `__consumer_offsets` has no leader, so that nobody lists its groups. None if that topic is not listed.
     pub(super) lacks_coordinator: Option<bool>,
+    /// The id and the leaders of that topic, if it is listed.
+    pub(super) offsets_topic: Option<(Uuid, Topic)>,
     /// Some topics that seem to hold offsets or schemas, and that the terms do not mention.
     pub(super) state_topics_left_out: BTreeSet<String>,
 }
@@ -67,6 +69,9 @@ impl Layout {
             let name = topic.name.as_deref().unwrap_or_default();
             if name == "__consumer_offsets" {
                 layout.lacks_coordinator = Some(topic.partitions.iter().any(|partition| partition.leader_id < 0));
+                layout.offsets_topic = leaders(topic)
+                    .filter(|leaders| !leaders.is_empty())
+                    .map(|leaders| (topic.topic_id, Topic { name: name.to_owned(), leaders, operations: None }));
             }
             if !topic.is_internal && !is_of_a_cluster(name) {
                 layout.note_if_left_out(name, terms);

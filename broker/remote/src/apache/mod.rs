@@ -1,7 +1,7 @@
 //! `link.v1` for a peer that is Apache Kafka: its answers are put together from Kafka's own requests, all of which only read.
 //!
 //! The state is the last [`Survey`] of each link, in memory only. Losing it costs a new survey.
-//! `layout`, `catalog`, `coordinators`, `ends` and `gaps` decide and are pure; the other modules send the requests.
+//! `layout`, `catalog`, `coordinators`, `offsets`, `ends` and `gaps` decide and are pure; the other modules send the requests.
 
 mod calls;
 mod catalog;
@@ -11,6 +11,7 @@ mod ends;
 mod gaps;
 mod inspect;
 mod layout;
+mod offsets;
 mod probes;
 mod survey;
 

@@ -163,6 +163,38 @@ async fn a_coordinator_that_cannot_list_its_transactions_stops_only_a_switchover
 }
 
 #[tokio::test]
+async fn a_switchover_waits_for_a_first_offset_whose_transaction_lacks_its_marker() {
+    let (mock, remotes) = kafka().await;
+    mock.state.lock().groups.insert("shop.new", ("classic", -1));
+    mock.state.lock().pending_group = "shop.new";
+    assert!(sync(&remotes, request("mirroring")).await.cut.is_some());
+    let response = sync(&remotes, request("taking-over")).await;
+    assert!(response.no_cut.contains("group shop.new has offsets in an open transaction"), "{response:?}");
+    mock.state.lock().pending_group = "";
+    for (offset, groups) in [(-1, 2), (20, 3)] {
+        mock.state.lock().groups.insert("shop.new", ("classic", offset));
+        let cut = sync(&remotes, request("taking-over")).await.cut.expect("the transaction has ended");
+        assert_eq!(cut.groups.len(), groups);
+    }
+}
+
+#[tokio::test]
+async fn a_switchover_with_too_many_offsets_to_name_goes_by_kafkas_offsets_topic() {
+    let name = |number: u128| -> &'static str { format!("shop.{number}").leak() };
+    let topics = (1..=501).map(|id| (name(id), Topic { id, ..Topic::default() })).collect();
+    let groups = (0..1_000).map(|number| (name(number), ("classic", -1))).collect();
+    let mock = Mock::start(State { topics, groups, ..State::default() }).await;
+    let remotes = remotes(&mock.address, &[]);
+    for (is_hidden, last_stable, cure) in [(true, 9, "Describe"), (false, 8, "pause"), (false, 9, "")] {
+        let topic = Topic { id: 999, is_hidden, marks: [0, last_stable, 9, 9], ..Topic::default() };
+        mock.state.lock().topics.insert(OFFSETS_TOPIC, topic);
+        let SyncResponse { cut, no_cut, .. } = sync(&remotes, request("taking-over")).await;
+        assert_eq!(cut.is_some(), cure.is_empty(), "{no_cut}");
+        assert!(cut.is_some() || (no_cut.contains("pending offsets") && no_cut.contains(cure)), "{no_cut}");
+    }
+}
+
+#[tokio::test]
 async fn a_lost_permission_deletes_nothing_and_stops_cuts() {
     let (mock, remotes) = kafka().await;
     sync(&remotes, request("mirroring")).await;

@@ -59,8 +59,10 @@ pub(crate) struct State {
     pub(crate) refusal: Option<ApiError>,
     pub(crate) records: Bytes,
     pub(crate) topics: BTreeMap<&'static str, Topic>,
-    /// Type, and offset in every topic.
+    /// Type, and offset in every topic. Negative: it has none.
     pub(crate) groups: BTreeMap<&'static str, (&'static str, i64)>,
+    /// A group whose offsets are in a transaction that lacks its marker.
+    pub(crate) pending_group: &'static str,
     /// The error for every group whose coordinator is looked up, and for the list of transactions.
     pub(crate) coordinator_error: i16,
     /// One of the 50 partitions of `__consumer_offsets` that has no leader.
@@ -348,10 +350,24 @@ impl State {
     fn fetch_offsets(&self, asked: &OffsetFetchRequest) -> OffsetFetchResponse {
         let groups = asked.groups.iter().map(|group| {
             let (_, committed_offset) = self.groups[group.group_id.as_str()];
-            let partition =
-                OffsetFetchResponsePartitions { committed_offset, committed_leader_epoch: 4, ..Default::default() };
-            let topics = self.topics.keys().map(|name| OffsetFetchResponseTopics {
-                name: (*name).to_owned(),
+            let is_unstable = asked.require_stable && group.group_id == self.pending_group;
+            let error_code = if is_unstable { KafkaError::UnstableOffsetCommit.code() } else { 0 };
+            let partition = OffsetFetchResponsePartitions {
+                committed_offset,
+                committed_leader_epoch: 4,
+                error_code,
+                ..Default::default()
+            };
+            // Kafka passes over a partition without a committed offset, unless the request names it.
+            let names: Vec<&str> = match &group.topics {
+                Some(named) => {
+                    named.iter().filter(|it| it.partition_indexes == [0]).map(|it| it.name.as_str()).collect()
+                }
+                None if committed_offset < 0 => Vec::new(),
+                None => self.topics.keys().copied().collect(),
+            };
+            let topics = names.into_iter().map(|name| OffsetFetchResponseTopics {
+                name: name.to_owned(),
                 partitions: vec![partition.clone()],
                 ..Default::default()
             });
