@@ -101,6 +101,10 @@ pub(crate) const CHECKED_STORED_MS: u64 = 5_000;
 pub(crate) const CHECKED_PREFIXES_MAX: usize = 4;
 /// Time for which a log that was set aside is reported, ms.
 pub const LOSS_SHOWN_MS: u64 = 86_400_000;
+/// Groups that seem to be deleted in Kafka and are asked about at one time. A link can collect any number, and each costs Kafka a lookup.
+pub const GONE_GROUPS_ASKED_MAX: usize = 1_000;
+/// Time after which the next ones are asked about, ms: more than two listings of Kafka's groups.
+pub const GONE_GROUPS_TURN_MS: u64 = 10_000;
 /// Topics whose latest loss keeps its text. Each further one takes 30 bytes, so that those of all topics fit one record.
 pub const LOSS_TEXTS_MAX: usize = 100;
 /// Deleted links whose ids are remembered, so that a late first request of their mirrors does not create them again.

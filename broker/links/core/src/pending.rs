@@ -44,6 +44,8 @@ pub(crate) struct Pending {
     pub(crate) open_transactions: u64,
     /// Topics that were deleted in either cluster at about its time.
     pub(crate) deleted: BTreeSet<TopicId>,
+    /// Groups that Kafka has stopped listing, and that the link's login may not describe.
+    pub(crate) denied_groups: BTreeSet<String>,
     /// The patterns by which the source chose its groups.
     pub(crate) source_groups: Patterns,
     /// The turn and the revision of the terms that the owner enforced, if they were the mirror's.
@@ -183,6 +185,7 @@ impl Pending {
             transactional_ids,
             open_transactions,
             deleted: BTreeSet::new(),
+            denied_groups: BTreeSet::new(),
             source_groups: theirs.groups.clone(),
             enforced: None,
             lacks_groups: cut.inexact.as_ref().is_some_and(|inexact| inexact.groups),

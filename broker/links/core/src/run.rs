@@ -54,6 +54,7 @@ mod switch_progress;
 mod switches;
 mod tombstones;
 mod trims;
+mod unshown_groups;
 pub(crate) mod witness;
 
 use protocol::error::{ApiError, ErrorCode};

@@ -542,6 +542,21 @@ pub(crate) struct Part {
     pub(crate) epochs: Vec<i64>,
     #[prost(int64, optional, tag = "10")]
     pub(crate) held_since: Option<i64>,
+    #[prost(message, optional, tag = "15")]
+    pub(crate) unshown_group: Option<UnshownGroup>,
+}
+
+/// A group for which Kafka no longer shows offsets, so that a cut keeps those of an earlier one.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct UnshownGroup {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    /// Its offsets are no newer than this.
+    #[prost(int64, tag = "2")]
+    pub(crate) shown_wall: i64,
+    /// The link's login may not describe it, so Kafka may have newer offsets.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_denied: bool,
 }
 
 /// A topic in a stored cut.
@@ -563,6 +578,8 @@ pub(crate) struct StoredCut {
     pub(crate) head: Head,
     pub(crate) topics: BTreeMap<TopicId, CutTopic>,
     pub(crate) groups: BTreeMap<String, Vec<CommittedOffset>>,
+    /// Those of `groups` whose offsets are older than the cut.
+    pub(crate) unshown_groups: BTreeMap<String, UnshownGroup>,
     /// Only in the last cut of a switchover, at the mirror.
     pub(crate) members: BTreeMap<String, Vec<MemberRecord>>,
     pub(crate) transactional_ids: BTreeMap<String, Bytes>,
@@ -670,6 +687,10 @@ impl StoredCut {
                 parts.insert(name(b'g', group.as_bytes(), piece), Part { group: Some(offsets), ..Part::default() });
             }
         }
+        for group in self.unshown_groups.values() {
+            let part = Part { unshown_group: Some(group.clone()), ..Part::default() };
+            parts.insert(name(b'u', group.name.as_bytes(), 0), part);
+        }
         for (group, records) in &self.members {
             for (piece, record) in (0..).zip(records) {
                 let members =
@@ -711,6 +732,7 @@ impl StoredCut {
                 }
                 cut.groups.entry(group.group).or_default().extend(group.offsets);
             }
+            cut.unshown_groups.extend(part.unshown_group.map(|group| (group.name.clone(), group)));
             cut.incomplete.extend(id_in(&part.incomplete_topic));
             cut.deleted.extend(id_in(&part.deleted_topic));
             cut.transactional_ids.extend(part.transactional_id.map(|id| (id.id, id.record_value)));

@@ -52,6 +52,12 @@ pub(super) fn found(answer: &FindCoordinatorResponse) -> impl Iterator<Item = &s
     answer.coordinators.iter().filter(|it| it.error_code == KafkaError::None.code()).map(|it| it.key.as_str())
 }
 
+/// The names that the login may not describe. Kafka says so whether such a group exists or not.
+pub(super) fn denied(answer: FindCoordinatorResponse) -> Vec<String> {
+    let code = KafkaError::GroupAuthorizationFailed.code();
+    answer.coordinators.into_iter().filter(|it| it.error_code == code).map(|it| it.key).collect()
+}
+
 /// Probes for all partitions, which begin like this one. Their hashes are consecutive. There are two for each partition, because Kafka
 /// takes the absolute value, which folds a run that changes its sign.
 pub(super) fn all_probes(trial: &str) -> Vec<String> {
@@ -60,7 +66,7 @@ pub(super) fn all_probes(trial: &str) -> Vec<String> {
     (0..=2 * OFFSETS_PARTITIONS_MAX).map(probe).collect()
 }
 
-/// Fails if one of the groups that were looked up lacks a coordinator. One that the login may not see is none of the link's business.
+/// Fails if one of the groups that were looked up lacks a coordinator. One that the login may not see is no failure.
 pub(super) fn check(answer: &FindCoordinatorResponse) -> Result<(), String> {
     let settled = [KafkaError::None.code(), KafkaError::GroupAuthorizationFailed.code()];
     let Some(failed) = answer.coordinators.iter().find(|it| !settled.contains(&it.error_code)) else { return Ok(()) };

@@ -2,7 +2,7 @@
 
 use super::gaps::{self, Evidence};
 use super::layout::{self, Layout};
-use super::survey::{Purpose, Survey, if_any};
+use super::survey::{Purpose, Survey, Unshown, if_any};
 use super::{calls, catalog, cut};
 use crate::errors::refused;
 use crate::pool::Pool;
@@ -28,7 +28,7 @@ pub(super) async fn answer(
         return Ok(InspectResponse { identity: Some(identity(pool).await?), ..Default::default() });
     }
     let terms = links::terms(&request.terms.clone().unwrap_or_default())?;
-    let survey = Survey::take(pool, &terms, Purpose::Inspect, None).await?;
+    let survey = Survey::take(pool, &terms, Purpose::Inspect, None, Unshown::default()).await?;
     let Survey { layout, informant, .. } = &survey;
     // A broker describes only its own configs.
     let orders = cut::Orders::default();

@@ -26,7 +26,7 @@ use protocol::rpc::links;
 use protocol::rpc::pb::link::v1::{PeerRequest, PeerResponse, SyncRequest, SyncResponse, peer_request, peer_response};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use survey::{Purpose, Survey};
+use survey::{Purpose, Survey, Unshown};
 use tokio::time::Instant;
 use transport::clock;
 
@@ -70,7 +70,7 @@ impl Kafka {
         loop {
             let (survey, is_fresh) = match recent.take() {
                 Some(survey) => (survey, false),
-                None => (self.survey(pool, &link, purpose).await?, true),
+                None => (self.survey(pool, &link, purpose, &request.unshown_groups).await?, true),
             };
             let mut response = SyncResponse { identity: Some(survey.layout.identity()), ..Default::default() };
             // Another cluster knows none of the link's topics, which must not look like their deletion.
@@ -87,15 +87,23 @@ impl Kafka {
                     Err(why) => response.no_cut = why,
                 }
             }
+            response.denied_groups.clone_from(&survey.denied_groups);
             let catalog = survey.catalog_with_deletions(pool, &request.unlisted_topics).await;
             response.catalog = (request.catalog_hash != catalog.hash).then(|| catalog.into_owned());
             return Ok(response);
         }
     }
 
-    async fn survey(&self, pool: &Pool, link: &Link, purpose: Purpose) -> Result<Arc<Survey>, ApiError> {
+    async fn survey(
+        &self,
+        pool: &Pool,
+        link: &Link,
+        purpose: Purpose,
+        unshown: &[String],
+    ) -> Result<Arc<Survey>, ApiError> {
         let last = self.surveys.lock().get(&link.id).cloned();
-        let survey = Arc::new(Survey::take(pool, &link.terms, purpose, last.as_deref()).await?);
+        let unshown = Unshown { cluster_id: &link.peer_cluster, groups: unshown };
+        let survey = Arc::new(Survey::take(pool, &link.terms, purpose, last.as_deref(), unshown).await?);
         if survey.layout.cluster_id == link.peer_cluster {
             self.keep(link.id, Arc::clone(&survey));
         }

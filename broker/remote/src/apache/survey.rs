@@ -11,7 +11,7 @@ use crate::pool::Pool;
 use bytes::Bytes;
 use kafka::error::KafkaError;
 use kafka::frame::Request;
-use kafka::messages::{DescribeClientQuotasRequest, ListGroupsRequest, MetadataRequest};
+use kafka::messages::{DescribeClientQuotasRequest, DescribeConfigsRequest, ListGroupsRequest, MetadataRequest};
 use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::metadata::links::Terms;
@@ -33,6 +33,13 @@ pub(super) enum Purpose {
     Inspect,
 }
 
+/// Groups that the mirror has copied from this cluster, and misses in its cuts.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Unshown<'a> {
+    pub(super) cluster_id: &'a str,
+    pub(super) groups: &'a [String],
+}
+
 #[derive(Debug)]
 pub(super) struct Survey {
     pub(super) at: Millis,
@@ -44,6 +51,8 @@ pub(super) struct Survey {
     pub(super) configs: Configs,
     /// All groups, or why some may be missing.
     pub(super) groups: Result<Groups, String>,
+    /// Groups that are no longer listed, and that the login may not describe. Kafka may still have them.
+    pub(super) denied_groups: Vec<String>,
     /// The link's groups when they were last all listed.
     known_groups: BTreeSet<String>,
     probed: Probed,
@@ -57,32 +66,30 @@ impl Survey {
         terms: &Terms,
         purpose: Purpose,
         last: Option<&Self>,
+        unshown: Unshown<'_>,
     ) -> Result<Self, ApiError> {
-        let request = MetadataRequest {
-            topics: None,
-            allow_auto_topic_creation: false,
-            include_topic_authorized_operations: purpose == Purpose::Inspect,
-            ..Default::default()
-        };
-        let (informant, answer) = calls::any(pool, &request).await?;
-        pool.peer.learn(&answer.brokers);
-        let layout = Layout::read(&answer, terms).map_err(|why| refused(&pool.peer.name, why))?;
-        drop(answer);
+        let (informant, layout) = read_layout(pool, terms, purpose).await?;
         let (mut absent, mut configs, mut group_configs) = last
             .map(|last| (last.absent.clone(), last.configs.clone(), last.group_configs.clone()))
             .unwrap_or_default();
         absent.update(last.map(|last| &last.layout), &layout, terms);
         let of_same_cluster = last.filter(|last| last.layout.cluster_id == layout.cluster_id);
         let mut known_groups = of_same_cluster.map(|last| last.known_groups.clone()).unwrap_or_default();
+        // A lookup in another cluster could make it create `__consumer_offsets`.
+        known_groups.extend(unshown.groups.iter().filter(|_| unshown.cluster_id == layout.cluster_id).cloned());
         known_groups.retain(|group| terms.groups.matches(group));
         let wants_groups = purpose == Purpose::Inspect || !terms.groups.0.is_empty();
-        let (fates, described, acls, quotas, groups) = tokio::join!(
+        let (fates, described, acls, quotas, listed) = tokio::join!(
             if_any(pool, &informant, absent.question()),
             if_any(pool, &informant, configs.question(&layout)),
             calls::at(pool, &informant, catalog::all_acls()),
             calls::at(pool, &informant, DescribeClientQuotasRequest::default()),
             list_groups(pool, &layout, &informant, &known_groups, wants_groups),
         );
+        let (groups, denied_groups) = match listed {
+            Ok((groups, denied)) => (Ok(groups), denied),
+            Err(why) => (Err(why), Vec::new()),
+        };
         let mut probed = of_same_cluster.map(|last| last.probed).unwrap_or_default();
         if purpose == Purpose::Switchover || last.is_some_and(|last| last.terms.groups != terms.groups) {
             probed.again_at = 0;
@@ -94,28 +101,33 @@ impl Survey {
         if let Ok(groups) = &groups {
             known_groups = layout::selected(groups, terms).map(|(name, _)| name.clone()).collect();
             group_configs.retain(|group, _| terms.groups.matches(group) && groups.contains_key(group));
-            // Only Kafka 4 has such groups, and older versions refuse to describe a group.
-            let question = {
-                let of_kafka_4 = layout::selected(groups, terms).filter(|(_, group)| group.kind == "consumer");
-                Some(catalog::describe(catalog::GROUP, of_kafka_4.map(|(name, _)| name.as_str())))
-            };
-            let question = question.filter(|question| !question.resources.is_empty());
+            let question = about_group_configs(groups, terms);
             catalog::update_groups(&mut group_configs, if_any(pool, &informant, question).await);
         }
-        let authorization = catalog::authorization(acls.as_ref().ok());
-        let (acls, quotas) = (catalog::acls(acls), catalog::quotas(quotas));
         let parts = Parts {
             layout: &layout,
             configs: &configs,
             group_configs: &group_configs,
-            authorization,
-            acls,
-            quotas,
+            authorization: catalog::authorization(acls.as_ref().ok()),
+            acls: catalog::acls(acls),
+            quotas: catalog::quotas(quotas),
             groups_unchecked: if probed.is_unchecked { coordinators::UNCHECKED } else { "" },
         };
-        let catalog = parts.catalog();
-        let terms = terms.clone();
-        Ok(Self { at, terms, informant, layout, absent, configs, groups, known_groups, probed, group_configs, catalog })
+        let (catalog, terms) = (parts.catalog(), terms.clone());
+        Ok(Self {
+            at,
+            terms,
+            informant,
+            layout,
+            absent,
+            configs,
+            groups,
+            denied_groups,
+            known_groups,
+            probed,
+            group_configs,
+            catalog,
+        })
     }
 
     /// The catalog, in which those of these topics are deleted whose ids Kafka denies. It has another error for one that an ACL hides.
@@ -134,6 +146,27 @@ impl Survey {
     }
 }
 
+/// Returns the broker that has answered, too.
+async fn read_layout(pool: &Pool, terms: &Terms, purpose: Purpose) -> Result<(Endpoint, Layout), ApiError> {
+    let request = MetadataRequest {
+        topics: None,
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: purpose == Purpose::Inspect,
+        ..Default::default()
+    };
+    let (informant, answer) = calls::any(pool, &request).await?;
+    pool.peer.learn(&answer.brokers);
+    let layout = Layout::read(&answer, terms).map_err(|why| refused(&pool.peer.name, why))?;
+    Ok((informant, layout))
+}
+
+/// Only Kafka 4 has groups with configs, and older versions refuse to describe a group.
+fn about_group_configs(groups: &Groups, terms: &Terms) -> Option<DescribeConfigsRequest> {
+    let of_kafka_4 = layout::selected(groups, terms).filter(|(_, group)| group.kind == "consumer");
+    let question = catalog::describe(catalog::GROUP, of_kafka_4.map(|(name, _)| name.as_str()));
+    (!question.resources.is_empty()).then_some(question)
+}
+
 /// Sends a request if there is one. Without a response the result is empty, so that what is known stays as it is.
 pub(super) async fn if_any<R: Request>(pool: &Pool, address: &Endpoint, request: Option<R>) -> R::Response {
     let Some(request) = request else { return R::Response::default() };
@@ -143,19 +176,20 @@ pub(super) async fn if_any<R: Request>(pool: &Pool, address: &Endpoint, request:
     })
 }
 
-/// A `known` group that is no longer listed may have lost its coordinator since Metadata was answered.
+/// A `known` group that is no longer listed may have lost its coordinator since Metadata was answered. Also returns those of them that
+/// the login may not describe.
 async fn list_groups(
     pool: &Pool,
     layout: &Layout,
     informant: &Endpoint,
     known: &BTreeSet<String>,
     is_wanted: bool,
-) -> Result<Groups, String> {
+) -> Result<(Groups, Vec<String>), String> {
     if !is_wanted {
-        return Ok(Groups::new());
+        return Ok((Groups::new(), Vec::new()));
     }
     let requests = layout.brokers.keys().map(|broker| (*broker, ListGroupsRequest::default())).collect();
     let groups = layout::groups(layout, calls::each(pool, layout, requests).await?)?;
-    look_up(pool, informant, known.iter().filter(|group| !groups.contains_key(*group)).cloned().collect()).await?;
-    Ok(groups)
+    let unlisted = known.iter().filter(|group| !groups.contains_key(*group)).cloned().collect();
+    Ok((groups, coordinators::denied(look_up(pool, informant, unlisted).await?)))
 }

@@ -17,7 +17,7 @@ use super::lost_creation;
 use super::peer::note_peer_record;
 use super::role::Role;
 use super::shared::Shared;
-use super::{claims, deleted_copies, is_kafka, marks, orphans, partial_cuts};
+use super::{claims, deleted_copies, is_kafka, marks, orphans, partial_cuts, unshown_groups};
 use crate::context::{Cx, is_refusal, shortened, topics_of};
 use crate::effects::{JobId, Now};
 use crate::exchange::{Synced, synced};
@@ -68,6 +68,7 @@ impl Caller {
             if is_kafka(link) {
                 request.topics_before = topics_with_order(cx, CutOrder::Before);
                 request.topics_after = topics_with_order(cx, CutOrder::After);
+                request.unshown_groups = unshown_groups::to_ask(shared, role.newest_cut(), cx.now);
             }
             request.surplus = orphans::surplus(cx, shared);
             request.is_new = is_new(cx, shared);

@@ -16,7 +16,7 @@ use super::fence::{Fence, enforces, trust_bound};
 use super::following::Following;
 use super::shared::Shared;
 use super::tombstones::{note_catch_ups, tombstone_ms_at_source};
-use super::{adoptions, is_kafka, lost_rewinds, marks, owner_history, partial_cuts, recovery_losses};
+use super::{adoptions, is_kafka, lost_rewinds, marks, owner_history, partial_cuts, recovery_losses, unshown_groups};
 use crate::context::{Cx, Moment, Trouble, name_of, shortened, topics_of};
 use crate::effects::Now;
 use crate::limits::{JOIN_LAG_MS, JOIN_SHARE, PARTIAL_CUTS_AFTER_MS, ROUND_MS, STANDSTILL_MS};
@@ -88,6 +88,7 @@ pub(super) fn to_store(image: &MetadataImage, cut: &Pending, has: impl Fn(&Topic
         head: cut.head.clone(),
         topics: cut.topics.iter().filter(|(id, _)| has(id)).map(topic).collect(),
         groups: cut.groups.clone(),
+        unshown_groups: BTreeMap::new(),
         members: BTreeMap::new(),
         transactional_ids: cut.transactional_ids.clone(),
         incomplete: cut.topics.keys().filter(|id| !has(id)).copied().collect(),
@@ -156,6 +157,7 @@ impl Copying {
             recovery_losses::note_cut(cx, shared, catalog, &cut);
         }
         (cut.deleted, cut.head.newest_topic_ms) = (deleted, response.newest_topic_ms);
+        cut.denied_groups = response.denied_groups.into_iter().collect();
         cut.enforced = theirs.filter(|theirs| enforces(theirs, link)).map(|_| (link.turn, link.terms.revision));
         cut.head.is_last = response.is_last_cut && !is_kafka(link);
         if is_kafka(link) && link.state == LinkState::TakingOver {
@@ -268,7 +270,7 @@ impl Copying {
         let link = cx.link;
         let mut cut = to_store(cx.image, &reached, |topic| topics.contains(topic));
         self.first_epochs.retain(|id, _| !topics.contains(id));
-        complete_groups(cx, shared, following, &reached, &mut cut);
+        complete_groups(cx, shared, following, &reached, newest, &mut cut);
         match held.as_ref().zip(shared.cut.as_ref()) {
             Some((held, stored)) => partial_cuts::hold_back(cx, stored, &reached, held, &mut cut),
             None => cut.incomplete.extend(&reached.lacking),
@@ -422,9 +424,19 @@ fn why_behind(shared: &Shared, image: &MetadataImage, at: TopicPartition, end: &
 }
 
 /// Gives the next cut its groups' members, and what is known of their offsets in the topics that it lacks.
-fn complete_groups(cx: &Cx, shared: &Shared, following: &Following, reached: &Pending, cut: &mut StoredCut) {
+fn complete_groups(
+    cx: &Cx,
+    shared: &Shared,
+    following: &Following,
+    reached: &Pending,
+    newest: &Pending,
+    cut: &mut StoredCut,
+) {
     cut.members.clone_from(&reached.members);
     carry_over_absent_topics(cx, shared, following, reached, cut);
+    if let Some(stored) = shared.cut.as_ref().filter(|_| is_kafka(cx.link)) {
+        unshown_groups::note(stored, reached, newest, cut);
+    }
 }
 
 /// Marks the mirror topics that the source's cut lacks as incomplete, and keeps their groups' earlier offsets. They may be missing only
@@ -444,7 +456,7 @@ fn carry_over_absent_topics(cx: &Cx, shared: &Shared, following: &Following, rea
     for (group, old) in
         shared.cut.iter().flat_map(|old| &old.groups).filter(|(group, _)| link.terms.groups.matches(group))
     {
-        // Kafka does not tell a deleted group from a hidden one.
+        // Even a group that Kafka no longer has keeps its offsets, since Kafka may have lost it.
         let is_hidden = is_kafka(link) && !reached.groups.contains_key(group);
         let is_kept = |offset: &&CommittedOffset| is_hidden || is_absent(offset);
         if old.iter().any(|offset| is_kept(&offset)) {

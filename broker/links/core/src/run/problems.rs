@@ -19,6 +19,7 @@ use super::role::Role;
 use super::shared::Shared;
 use super::switch_progress::awaited;
 use super::tombstones::{is_unmended, text_of};
+use super::unshown_groups;
 use super::{claims, deleted_copies, hand_back, is_kafka, lost_cut, partial_cuts, recovery_losses, short_copies};
 use crate::catalog::findings::ACCESS_WIDER;
 use crate::catalog::suspension;
@@ -425,6 +426,10 @@ fn of_copies(shared: &Shared, mirror: &Mirror, faults: &Faults, list: &mut List,
     if let Some(why) = faults.missing.lasting(now) {
         let cure = "let the link's user read the topic at the source, or exclude it with `seawall link alter {}`";
         list.add("link-missing", false, why, cure);
+    }
+    if let Some(message) = unshown_groups::denied(shared, link, now) {
+        let cure = "allow the login Describe on the group, even if that was deleted, or take it out with `seawall link alter {} --groups`";
+        list.add("link-group-hidden", false, message, cure);
     }
     if let Some(why) = faults.failed.lasting(now).filter(|_| shared.peer.is_present(now)) {
         list.add("link-copy-failed", true, why, "remove the cause; copying is tried again by itself");

@@ -11,14 +11,13 @@ use super::assessment::DryRuns;
 use super::following::topics_left_out;
 use super::importer::may_be_committing;
 use super::mirror::Mirror;
-use super::problems::{Faults, first_of};
+use super::problems::Faults;
 use super::repairs::{resync_of, resync_warnings};
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::{add_ends, add_outcomes, new_switch, wrong_state};
 use super::tombstones::deleted_keys;
-use super::{claims, deleted_copies, hand_back, inventory, is_kafka, lost_cut, orphans};
-use crate::catalog::findings::shown;
+use super::{claims, deleted_copies, hand_back, inventory, is_kafka, lost_cut, orphans, unshown_groups};
 use crate::catalog::suspension;
 use crate::catalog::topics::misnamed;
 use crate::context::{Cx, name_of, numbered, partitions_of, seconds, topics_of};
@@ -229,19 +228,6 @@ fn delayed_changes(cx: &Cx, role: &Role, are_kept: bool) -> Vec<String> {
     changes.iter().map(|change| format!("this delayed change {fate}: {change}")).collect()
 }
 
-/// The warning for groups that Kafka no longer shows. It may have newer offsets for them.
-fn unlisted_groups(link: &Link, shared: &Shared, role: &Role) -> Option<String> {
-    let (stored, newest) = (shared.cut.as_ref()?, role.newest_cut()?);
-    let is_unlisted = |group: &&String| link.terms.groups.matches(group) && !newest.groups.contains_key(*group);
-    let mut unlisted = stored.groups.keys().filter(is_unlisted);
-    let first = shown(unlisted.next()?);
-    let names = first_of(&first, 1 + unlisted.count());
-    Some(format!(
-        "Kafka no longer shows offsets in linked topics for group {names}, which keeps those that were last copied; unless they \
-         were deleted or have expired, or their topics have left the link, check the link's permissions and Kafka's __consumer_offsets"
-    ))
-}
-
 fn plan_switchover(
     cx: &mut Cx,
     shared: &Shared,
@@ -274,7 +260,7 @@ fn plan_switchover(
     warnings.extend(deleted_copies::warning(cx, role.catalog(), SwitchKind::Switchover));
     if is_kafka(link) {
         warnings.push("Kafka cannot be closed: its producers and consumers must be stopped, and stay so".to_owned());
-        warnings.extend(unlisted_groups(link, shared, role));
+        warnings.extend(unshown_groups::warnings(shared, role.newest_cut(), link, cx.now));
     }
     Ok(switch)
 }
@@ -335,7 +321,7 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, role: &Role, request: &SwitchLink
     switch.report.warnings.extend(check_own_commits(cx, shared, role, request.keep_all)?);
     switch.report.warnings.extend(delayed_changes(cx, role, false));
     if is_kafka(link) {
-        switch.report.warnings.extend(unlisted_groups(link, shared, role));
+        switch.report.warnings.extend(unshown_groups::warnings(shared, role.newest_cut(), link, cx.now));
     }
     if role.catalog().is_some_and(|catalog| !catalog.groups_unchecked.is_empty()) {
         let warning = "the offsets of some groups may be older than the cut, because the link's login could not see whether all of \

@@ -182,6 +182,7 @@ fn a_cut_with_every_kind_of_part_and_the_removal_of_one() {
         head,
         topics: [(id(1), CutTopic { ends: vec![5, 300], epochs: Vec::new(), rewinds: 6, held_since: None })].into(),
         groups: [("a".to_owned(), vec![offset])].into(),
+        unshown_groups: [].into(),
         members: [].into(),
         transactional_ids: [("b".to_owned(), bytes("07"))].into(),
         incomplete: [id(1)].into(),
@@ -381,6 +382,16 @@ fn the_members_in_a_last_cut() {
     let (name, part) = cut.parts().pop_first().unwrap();
     assert_eq!(name, bytes("6d 61 00000000"));
     assert_eq!(prost::Message::encode_to_vec(&part.group.unwrap()), bytes("0a0161 1a06 0a0107 120108"));
+}
+
+#[test]
+fn a_group_that_kafka_no_longer_shows() {
+    let group = crate::stored::UnshownGroup { name: "a".to_owned(), shown_wall: 2, is_denied: true };
+    let cut = StoredCut { unshown_groups: [("a".to_owned(), group)].into(), ..StoredCut::default() };
+    let (name, part) = cut.parts().pop_first().unwrap();
+    assert_eq!(name, bytes("75 61 00000000"));
+    assert_eq!(part.encode_to_vec(), bytes("7a07 0a0161 1002 1801"));
+    assert_eq!(StoredCut::of_parts(Head::default(), std::iter::once(part)), cut);
 }
 
 #[test]

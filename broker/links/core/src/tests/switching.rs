@@ -1006,8 +1006,47 @@ fn a_failover_names_a_group_that_kafka_no_longer_shows() {
         world.sites[0].groups.retain(|_| !is_hidden);
         world.run(3_000);
         world.is_disconnected = true;
+        world.restart(1);
+        world.run(1_000);
         let warnings = world.switch(1, Failover).unwrap().warnings.concat();
         assert_eq!(warnings.contains("offsets in linked topics for group shop.billing"), is_hidden, "{warnings}");
+    }
+}
+
+fn from_kafka_with_a_denied_group() -> World {
+    let mut world = from_kafka();
+    world.denied_group = "shop.billing";
+    world.run(6_000);
+    assert_eq!(world.problems(1), ["link-group-hidden"]);
+    world
+}
+
+#[test]
+fn every_coordinator_reports_a_group_that_kafka_hides_and_warns_of_it_in_a_failover() {
+    let mut world = from_kafka_with_a_denied_group();
+    for is_disconnected in [false, true] {
+        world.is_disconnected = is_disconnected;
+        world.restart(1);
+        for _ in 0..6 {
+            world.run(500);
+            assert!(world.problems(1).contains(&"link-group-hidden".to_owned()), "{is_disconnected}");
+        }
+    }
+    let warnings = world.switch(1, Failover).unwrap().warnings.concat();
+    assert!(warnings.contains("may no longer describe group shop.billing"), "{warnings}");
+}
+
+#[test]
+fn the_report_of_a_hidden_group_ends_once_kafka_shows_it_or_shows_that_it_is_gone() {
+    for is_deleted in [false, true] {
+        let mut world = from_kafka_with_a_denied_group();
+        (world.is_producing, world.denied_group) = (false, "");
+        world.sites[0].groups.retain(|_| !is_deleted);
+        world.run(3_000);
+        assert_eq!(world.describe(1).problems, [], "{is_deleted}");
+        world.denied_group = "shop.billing";
+        world.run(4_000);
+        assert_eq!(world.problems(1), ["link-group-hidden"], "{is_deleted}");
     }
 }
 

@@ -68,6 +68,8 @@ pub(super) struct World {
     pub(super) is_kafka: bool,
     /// What Kafka's catalog has in the field of this name.
     pub(super) groups_unchecked: &'static str,
+    /// A group that the link's login may not describe in Kafka.
+    pub(super) denied_group: &'static str,
     /// Why Kafka gives no cut. Empty: it gives one.
     pub(super) no_cut: &'static str,
     pub(super) is_producing: bool,
@@ -110,6 +112,7 @@ impl World {
             refuses_calls: false,
             is_kafka: false,
             groups_unchecked: "",
+            denied_group: "",
             no_cut: "",
             is_producing: true,
             orders_cuts: true,
@@ -278,12 +281,13 @@ impl World {
         catalog.deleted_topics.retain(|id| request.unlisted_topics.contains(id));
         catalog.groups_unchecked = self.groups_unchecked.to_owned();
         catalog::set_hash(&mut catalog);
-        let cut =
-            Cut { id, topics: source.ends(&[orders(0), orders(1)]), groups: source.groups.clone(), ..Cut::default() };
+        let groups = source.groups.iter().filter(|it| it.group != self.denied_group).cloned().collect();
+        let cut = Cut { id, topics: source.ends(&[orders(0), orders(1)]), groups, ..Cut::default() };
         SyncResponse {
             identity: Some(self.identity(0)),
             cut: (request.wants_cut && self.no_cut.is_empty()).then_some(cut),
             no_cut: self.no_cut.to_owned(),
+            denied_groups: request.unshown_groups.iter().filter(|name| *name == self.denied_group).cloned().collect(),
             catalog: (catalog.hash != request.catalog_hash).then_some(catalog),
             ..SyncResponse::default()
         }
