@@ -11,6 +11,7 @@
 //!   * It does the same if the store has lost the cut before, so a store that goes back to an older state leaves no gap.
 //!   * A round begins after the cut before is written, unless the store is away (`backlog`). A cut is encoded once, however often it has to be sent.
 //!   * It writes nothing without its broker's lease, so a disconnected archivist leaves the history to its successor.
+//!   * After a recovery of the controllers, it leaves the history to a cluster that is still writing it (`recovery`).
 
 mod anchors;
 mod backlog;
@@ -21,6 +22,7 @@ mod inventory;
 mod maps;
 mod orders;
 mod partial;
+mod recovery;
 mod reported;
 mod reviews;
 mod rounds;
@@ -59,6 +61,7 @@ use checks::{Checks, Depth};
 pub use erasure::ERASURE_LATE;
 use maps::Maps;
 use orders::Peer;
+use recovery::Watch;
 use reported::Reported;
 use reviews::Cause;
 pub use reviews::{MENDING, PIN_DAMAGED, WINDOW_DAMAGED};
@@ -118,6 +121,8 @@ struct Work {
     known: Known,
     backlog: Backlog,
     anchors: Anchors,
+    /// For the next cut.
+    recovery: Option<pb::Recovery>,
     /// The image whose catalog the state has.
     catalogued: Option<BatchNo>,
     /// When the history was loaded, and its `elapsed_ms` then.
@@ -157,6 +162,7 @@ pub struct Archivist {
     has_written: bool,
     /// The highest cut that it may have created before it last had to load the history. None until the first load.
     own_upto: Option<u64>,
+    watch: Option<Watch>,
     /// The latest objects that were found damaged, each with the newest cut at that time. The history may have to be loaded again
     /// without a cut that says so.
     damaged: VecDeque<(Depth, Object, u64)>,
@@ -182,6 +188,7 @@ impl Archivist {
             was_hurried: false,
             has_written: false,
             own_upto: None,
+            watch: None,
             damaged: VecDeque::new(),
             work: Work::default(),
             status: Status::new(now.mono),
@@ -288,7 +295,13 @@ impl Archivist {
         match (done, &mut self.step) {
             (StoreDone::Catalog(catalog), Step::Writing(draft)) => draft.set_catalog(catalog),
             (StoreDone::Encoded(encoded), Step::Writing(draft)) => draft.encoded = Some(encoded),
-            (StoreDone::Loaded(loaded), _) => self.resume_from(*loaded, now),
+            (StoreDone::Loaded(loaded), _) => {
+                let is_recovered = loaded.state.is_some() && self.predates_recovery(&loaded.head);
+                if is_recovered && !self.has_outwaited(&loaded.head, now) {
+                    return;
+                }
+                self.resume_from(*loaded, is_recovered, now);
+            }
             (StoreDone::Written, _) => {
                 if let Err(error) = self.written(now) {
                     return self.store_failed(error, now);
@@ -340,7 +353,7 @@ impl Archivist {
         (self.step, self.work) = (Step::Loading, Work::default());
     }
 
-    fn resume_from(&mut self, Loaded { head, hash, message, state, anchored }: Loaded, now: Now) {
+    fn resume_from(&mut self, Loaded { head, hash, message, state, anchored }: Loaded, is_recovered: bool, now: Now) {
         if let Some(reason) =
             head.author.filter(|_| state.is_some()).and_then(|author| self.refusal(author, head.number))
         {
@@ -348,11 +361,10 @@ impl Archivist {
         }
         self.own_upto.get_or_insert(head.number + 1);
         self.status.loaded(&head, state.as_ref(), now);
+        let recovery = head.recovery.filter(|_| state.is_some());
         let state = state.unwrap_or_default();
         let since_full_ms =
             head.number.saturating_sub(head.full).saturating_mul(self.image.backup_settings().interval_ms);
-        let is_recovered =
-            head.author.is_some_and(|author| follows(self.image.cluster.incarnation, author.incarnation));
         self.work = Work {
             entries: state
                 .rows()
@@ -367,8 +379,12 @@ impl Archivist {
             hash,
             message,
             state,
+            recovery,
             ..Work::default()
         };
+        if is_recovered {
+            self.load_recovery();
+        }
         self.load_anchor(anchored.as_ref());
         self.recheck_damage();
         self.step = Step::Idle;

@@ -293,13 +293,18 @@ impl Entry {
     }
 
     fn explains_loss(&self, report: &PartitionUploaded, partition: &Partition, own_from: LeaderEpoch) -> bool {
+        partition.unclean_epoch.is_some_and(|unclean| unclean > LeaderEpoch(self.leader_epoch))
+            || report.rewinds > self.rewinds
+            || self.is_created_again
+            || self.is_recovered_since_check(report, own_from)
+    }
+
+    /// Whether the controllers were recovered between the last comparison of the copy with a log and this report.
+    pub(crate) fn is_recovered_since_check(&self, report: &PartitionUploaded, own_from: LeaderEpoch) -> bool {
         let checked = LeaderEpoch(self.leader_epoch);
         // The jump to `own_from` is no sign of a recovery, but can cover one up.
         let since = if self.predates_recovery { checked } else { checked.max(own_from) };
-        partition.unclean_epoch.is_some_and(|unclean| unclean > checked)
-            || report.rewinds > self.rewinds
-            || self.is_created_again
-            || is_across_recovery(since, LeaderEpoch(report.leader_epoch))
+        is_across_recovery(since, LeaderEpoch(report.leader_epoch))
     }
 
     /// A new leader may learn of a deletion late, and report records that the copy has left out because they were deleted. They stay

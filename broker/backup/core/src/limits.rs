@@ -54,6 +54,14 @@ pub const RELOAD_MS_MAX: Millis = 30_000;
 /// Every broker is told all its keeps this often, ms, in case one has not reached a replica.
 pub const ALL_KEEPS_MS: Millis = 60_000;
 
+/// After a recovery of the controllers, the next cut of the earlier incarnation has to be overdue by this long, ms, before the archivist
+/// writes its own. That covers [`CUT_WAIT_MS`] and the default interval, so by default it holds whatever the clocks show.
+pub const RECOVERY_QUIET_MS: Millis = 10_000;
+/// It halts once so many of these waits have ended with a newer cut. A fenced archivist can only finish the one that it was writing.
+pub const RECOVERY_LOOKS_MAX: u32 = 3;
+/// A cut with records that a recovery has lost is reported for this long, ms: time to notice it before it expires.
+pub const SUPERSEDED_MS: Millis = 7 * 24 * 60 * 60 * 1_000;
+
 /// New uploads are anchored in the metadata this often, ms. Each anchor takes a batch, and a new archivist has the later uploads read again.
 pub const ANCHOR_MS: Millis = 60_000;
 /// They are also anchored once they have this many bytes, which the leaders read in a few seconds.

@@ -384,6 +384,15 @@ fn a_damaged_pin_weakens_the_cluster_and_damage_in_the_window_is_a_note() {
     assert_eq!(findings(&world), [Kind::BackupWeak, Kind::BackupWindowDamaged]);
 }
 
+#[test]
+fn a_cut_with_records_that_a_recovery_has_lost_is_a_note() {
+    let mut world = backed_up();
+    let problem = wire::BackupProblem { kind: "backup-superseded".to_owned(), ..Default::default() };
+    let from = archivist(&world);
+    report(&mut world, from, 0, vec![problem]);
+    assert_eq!(findings(&world), [Kind::BackupSuperseded]);
+}
+
 /// A topic that was restored onto one broker.
 fn with_deferred(list: &str) -> World {
     let (mut world, mut request) = (World::of(1), restoring(1, true, 1, "t"));

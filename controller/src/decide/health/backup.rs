@@ -67,6 +67,8 @@ fn reported(problem: &BackupProblem) -> Finding {
         false if problem.kind == Kind::BackupWindowDamaged.name() => Kind::BackupWindowDamaged,
         // An operator may have chosen not to pay for the downloads.
         false if problem.kind == Kind::BackupUnread.name() => Kind::BackupUnread,
+        // It is about a loss in the past, and the backup of what is left is sound.
+        false if problem.kind == Kind::BackupSuperseded.name() => Kind::BackupSuperseded,
         false => Kind::BackupWeak,
     };
     Finding {

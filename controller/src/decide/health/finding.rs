@@ -125,6 +125,7 @@ kinds! {
     BackupNotStarted = "backup-not-started", Note;
     BackupWindowDamaged = "backup-window-damaged", Note;
     BackupUnread = "backup-unread", Note;
+    BackupSuperseded = "backup-superseded", Note;
     RestoreRunning = "restore-running", Note;
 }
 

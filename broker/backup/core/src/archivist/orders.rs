@@ -11,7 +11,7 @@ use protocol::metadata::outline::Outline;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::archivist::v1::{Keep, PartitionKeep, PartitionUpload, PartitionUploaded, TopicKeep};
-use protocol::rpc::pb::archivist::v1::{Upload, Uploaded};
+use protocol::rpc::pb::archivist::v1::{RestartCause, Upload, Uploaded};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
@@ -155,7 +155,14 @@ impl Archivist {
         // Without anchors, a digest would come to cover the whole log.
         report.digest = report.digest.filter(|_| self.image.cluster.allows(Feature::Tenures));
         let places = report.places.len();
-        match entry.take(*mark, report, state, self.image.links.foreign_log(at).own_from) {
+        let (own_from, restarts) = (self.image.links.foreign_log(at).own_from, entry.restarts);
+        let has_diverged = report.restart.is_some_and(|restart| restart.cause() == RestartCause::Diverged);
+        let is_lost = has_diverged && entry.is_recovered_since_check(&report, own_from);
+        let taken = entry.take(*mark, report, state, own_from);
+        if is_lost && entry.restarts != restarts {
+            self.note_superseded();
+        }
+        match taken {
             Taken::Progress => {
                 self.work.waiting_places += places;
                 Ok(true)

@@ -289,6 +289,7 @@ impl Archivist {
             lost_rounds: self.lost_rounds(),
             mapped: work.maps.mapped,
             taken_over: self.status.taken_over,
+            recovery: work.recovery,
             read_back_ms: self.status.read_back_ms.unwrap_or(0),
             was_queued,
             inexact,

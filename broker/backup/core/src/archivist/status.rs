@@ -341,6 +341,7 @@ impl Archivist {
             .chain(self.review_problems())
             .chain(self.stalled_expiry(now).or_else(|| self.work.late_erasure.clone()))
             .chain(self.kept_batch_problem())
+            .chain(self.superseded_problem())
             .collect()
     }
 
@@ -443,6 +444,10 @@ impl Archivist {
             status.progress_at.is_some_and(|at| now.saturating_sub(at) < BEHIND_MS.saturating_add(interval_ms));
         let lag = status.figures.lag_records;
         let (why, cure) = match (&self.work.state.head().inexact, &status.obstacle) {
+            _ if self.is_watching(now) => (
+                "the cluster from before the recovery of the controllers may still be writing cuts".to_owned(),
+                "wait; the backup goes on if no further cut comes, and halts if they keep coming",
+            ),
             _ if matches!(self.step, Step::Loading | Step::Writing(_)) && self.is_store_slow(now) => {
                 ("the store takes no cuts".to_owned(), "check the store")
             }

@@ -93,13 +93,12 @@ fn after_a_recovery_that_has_lost_anchors_only_the_later_uploads_are_compared() 
         }
         assert_eq!((world.copy(0).unanchored, world.image.backup.anchors.len()), (None, 3));
         world.image.backup.anchors.truncate(1);
-        world.image.cluster.incarnation += 1 << 40;
         if differs {
             world.log(0).others = 86..87;
         } else {
             world.log(0).damaged_below = 40;
         }
-        let running = world.appoint();
+        let running = world.recover();
         assert_eq!((world.problems(&running).len(), world.copy(0).generation > 1), (0, differs));
         world.assert_backed_up();
     }

@@ -5,6 +5,7 @@ use archive::testing::{Fault, Op, block_on};
 use archive::{Moment, Topics, Wanted};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, LinkId};
+use protocol::limits::RECOVERY_GAP;
 use protocol::metadata::backup::Tenure;
 use protocol::metadata::links::{Link, Patterns, Rewind, RewindTo, Terms};
 use protocol::metadata::record::{
@@ -12,9 +13,11 @@ use protocol::metadata::record::{
     PartitionsCreated, PartitionsRewound, RaisedEpoch, RewoundPartition, TopicCreated, TopicDeleted, TopicLinked,
     TopicPurged,
 };
+use protocol::metadata::topics::Partition;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
+use crate::limits::{RECOVERY_LOOKS_MAX, RECOVERY_QUIET_MS, SUPERSEDED_MS};
 use crate::{Done, Job, StoreJob, Tuning};
 
 const NONE: [&str; 0] = [];
@@ -148,15 +151,67 @@ fn a_clone_stops_and_says_why_and_a_take_over_uploads_its_own_records() {
 }
 
 #[test]
-fn a_clone_whose_controllers_were_recovered_goes_on_and_the_original_says_that_it_has_halted() {
-    let (mut original, _) = begun();
+fn a_clone_whose_controllers_were_recovered_halts_without_a_cut_while_the_original_writes_them() {
+    let (mut original, mut running) = begun();
     let mut clone = World { next_term_id: 200, ..original.clone() };
-    let mut running = original.appoint();
     clone.image.cluster.incarnation += 1 << 40;
-    let recovered = clone.appoint();
-    assert_eq!(clone.problems(&recovered), NONE);
-    original.round(&mut running);
-    assert!(original.halted(&running).contains("was written by another cluster"));
+    let mut recovered = clone.appoint();
+    for _ in 0..u64::from(RECOVERY_LOOKS_MAX) * (1 + RECOVERY_QUIET_MS / INTERVAL_MS) {
+        assert_eq!(recovered.archivist.report(clone.now).rpo_ms, None);
+        original.produce(0, 5);
+        original.round(&mut running);
+        clone.round(&mut recovered);
+    }
+    assert!(clone.halted(&recovered).contains("another cluster has kept writing cuts"));
+    assert_eq!(original.problems(&running), NONE);
+    clone.run(&mut recovered, 600_000);
+    original.assert_backed_up();
+}
+
+#[test]
+fn a_recovered_cluster_goes_on_after_a_late_cut_of_its_former_archivist_whatever_that_ones_clock_shows() {
+    let (mut world, _) = begun();
+    let mut former = world.clone();
+    former.now.wall = 1 << 40;
+    let mut frozen = former.begin_term(false);
+    former.run_until(&mut frozen, 0, is_write);
+    (world.next_term_id, world.image.cluster.incarnation) = (200, 1 << 40);
+    let mut running = world.appoint();
+    former.run_until(&mut frozen, 0, |_| false);
+    world.produce(0, 5);
+    world.run(&mut running, INTERVAL_MS + RECOVERY_QUIET_MS);
+    assert_eq!(world.newest_cut(), 2);
+    world.run(&mut running, INTERVAL_MS + RECOVERY_QUIET_MS);
+    assert_eq!((world.newest_cut(), world.problems(&running).len()), (3, 0));
+    world.assert_backed_up();
+}
+
+#[test]
+fn every_archivist_names_the_cut_with_the_records_that_a_recovery_has_lost_for_a_week() {
+    for is_topic_lost in [false, true] {
+        let (mut world, _) = begun();
+        let before = world.records();
+        if is_topic_lost {
+            world.fold(Fact::TopicDeleted(TopicDeleted { topic: at(0).topic, at_ms: 1 }));
+            world.fold(Fact::TopicPurged(TopicPurged { topic: at(0).topic }));
+            world.logs.0.clear();
+        } else {
+            let state = world.image.topics.partition(at(0)).unwrap().clone();
+            world.image.topics.set_partition(at(0), Partition { leader_epoch: LeaderEpoch(RECOVERY_GAP), ..state });
+            world.log(0).leader_epoch = RECOVERY_GAP;
+            world.log(0).epochs.truncate(30);
+        }
+        let mut running = world.recover();
+        for _ in 0..2 {
+            assert_eq!(world.problems(&running), ["backup-superseded"]);
+            assert!(running.archivist.report(world.now).problems[0].message.starts_with("cut 1 has records"));
+            running = world.appoint();
+        }
+        assert!(world.restored(Moment::Cut(1)) == before);
+        world.now.mono += SUPERSEDED_MS;
+        world.round(&mut running);
+        assert!(world.problems(&running).iter().all(|kind| kind != "backup-superseded"));
+    }
 }
 
 #[test]
@@ -317,8 +372,7 @@ fn epochs_that_a_link_has_raised_explain_no_loss_but_a_recovery_before_them_does
         world.produce(0, 10);
         world.log(0).leader_epoch = world.image.topics.partition(at(0)).unwrap().leader_epoch.0;
         if is_recovered {
-            world.image.cluster.incarnation += 1 << 40;
-            running = world.appoint();
+            running = world.recover();
             world.round(&mut running);
             world.assert_backed_up();
         } else {

@@ -262,6 +262,14 @@ impl World {
         running
     }
 
+    /// Begins a later incarnation and a term, and waits until that has written its first cut, unless the history goes on meanwhile.
+    pub(super) fn recover(&mut self) -> Running {
+        self.image.cluster.incarnation += 1 << 40;
+        let mut running = self.begin_term(false);
+        self.run(&mut running, INTERVAL_MS + crate::limits::RECOVERY_QUIET_MS);
+        running
+    }
+
     /// Does what the controller does if the archivist asks for an anchor.
     pub(super) fn record_anchor(&mut self, running: &Running) {
         if let Some(id) = running.archivist.wanted_anchor().filter(|id| !self.image.backup.has_anchor(*id)) {
