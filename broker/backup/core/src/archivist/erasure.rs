@@ -3,6 +3,9 @@
 //! A tail shares its packs until it is sealed, and only a leader can seal it. So the old tail of a deleted topic is repacked within the
 //! store. That would not help a live partition without a leader: no cut is complete meanwhile, and expiry keeps the last one that was.
 //!
+//! A tail in packs of its own still needs all cuts since it began, and if one of them is lost, expiry keeps everything older. No check
+//! looks at those cuts for a deleted topic. So a new cut names its places again from time to time, which takes no call to the store.
+//!
 //! A batch that cannot be rewritten keeps its trimmed records. Only an operator may give up its others, so that is reported until
 //! a written cut is rid of them, whatever becomes of the partition's other seals.
 //!
@@ -22,9 +25,9 @@ use super::{Archivist, Asked, named};
 use crate::entry::{Mark, RepackFailure};
 use crate::jobs::{Job, StoreJob};
 use crate::limits::{
-    ERASURE_SEAL_PERIODS, REPACK_ATTEMPTS, REPACK_PARTITIONS_MAX, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS,
+    ERASURE_SEAL_PERIODS, PLACES_MAX, REPACK_ATTEMPTS, REPACK_PARTITIONS_MAX, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS,
 };
-use crate::repack::{Repack, Repacked, offsets_in};
+use crate::repack::{Repack, Repacked, RepackedTail, offsets_in};
 
 /// The kind of the problem that erased records may stay in the store beyond their deadline.
 pub const ERASURE_LATE: &str = "backup-erasure-late";
@@ -62,6 +65,23 @@ fn repackable_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
     shared_ms(row, elapsed_ms).or(is_damaged.then_some(elapsed_ms.saturating_sub(copy.tail_began_ms)))
 }
 
+/// How long the row has had a tail that no repack is due for, because it shares no pack and has no known damage.
+fn settled_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
+    let copy = row.copy.as_ref().filter(|_| !row.reusable.is_empty() && repackable_ms(row, elapsed_ms).is_none())?;
+    Some(elapsed_ms.saturating_sub(copy.tail_began_ms))
+}
+
+/// The row's tail where it is, if its own packs have all of it.
+fn unmoved(row: &pb::Row, is_whole: bool) -> Option<RepackedTail> {
+    let (copy, own) = (row.copy.as_ref()?, &row.reusable);
+    let end = own.iter().try_fold(tail_base(copy), |end, place| (place.base == end).then_some(place.end))?;
+    (!own.is_empty() && end == stored_offset(copy)).then(|| RepackedTail {
+        places: own.clone(),
+        own: own.clone(),
+        is_whole,
+    })
+}
+
 impl Archivist {
     fn is_deleted(&self, at: TopicPartition) -> bool {
         self.image.topics.get(at.topic).is_some_and(|topic| !topic.is_live())
@@ -78,6 +98,24 @@ impl Archivist {
         let mut old: Vec<_> = tails.filter(|(age_ms, at)| *age_ms >= least_ms && self.is_deleted(*at)).collect();
         old.sort_unstable_by(|one, other| other.cmp(one));
         old
+    }
+
+    /// After a cut was written. Has the next one name the places of settled tails again, so that they need no earlier cut.
+    pub(super) fn renew_tails(&mut self) {
+        let due = self.deleted_tails(settled_ms, REPACK_SEAL_PERIODS * self.image.backup_settings().seal_ms);
+        let work = &mut self.work;
+        for (_, at) in due.into_iter().take(REPACK_PARTITIONS_MAX) {
+            // The uploads need room too.
+            if work.waiting_places >= PLACES_MAX / 2 {
+                break;
+            }
+            let Some((entry, row)) = work.entries.get_mut(&at).zip(work.state.row(at)) else { continue };
+            let is_idle = entry.is_as_written(entry.copy.generation, entry.mark()) && !work.seals.contains_key(&at);
+            if let Some(tail) = unmoved(row, true).filter(|_| is_idle && row.copy.as_ref() == Some(&entry.copy)) {
+                work.waiting_places += tail.places.len();
+                entry.adopt_repacked(tail);
+            }
+        }
     }
 
     /// After a cut was written. The tails of a job fit into one pack together, unless it has only one.
@@ -140,8 +178,9 @@ impl Archivist {
         for (at, (generation, mark)) in marks {
             // The leader of a restored topic seals the tail, and may still complete earlier cuts in this generation.
             let is_deleted = self.is_deleted(*at);
+            let tail = repacked.remove(at).or_else(|| unmoved(self.work.state.row(*at)?, false));
             let Some(entry) = self.work.entries.get_mut(at).filter(|_| is_deleted) else { continue };
-            let (tail, is_as_written) = (repacked.remove(at), entry.is_as_written(*generation, *mark));
+            let is_as_written = entry.is_as_written(*generation, *mark);
             let is_whole = tail.as_ref().is_some_and(|tail| tail.is_whole);
             if let Some(tail) = tail.filter(|_| is_as_written) {
                 self.work.waiting_places += tail.places.len();

@@ -467,7 +467,8 @@ impl Archivist {
         if let Some((Keeper::Pin(name), why)) = damaged.pop_first() {
             let more = if damaged.is_empty() { String::new() } else { format!(" and {} more", damaged.len()) };
             let cure = "`seawall backup verify --read-data` shows what is lost; put the objects back from a copy, or give \
-                        the cut up with `seawall backup unpin`";
+                        the cut up with `seawall backup unpin`; until then a lost cut or index may keep erased records of all \
+                        topics from expiring";
             let message = format!("there is damage in pin {name}{more} that could not be mended: {why}");
             problems.push(problem(PIN_DAMAGED, false, message, cure));
         }

@@ -363,6 +363,7 @@ impl Archivist {
         self.ask_for_anchor(&cut);
         self.forget_erased_batches();
         self.order_seals();
+        self.renew_tails();
         self.order_repack();
         self.work.late_erasure = self.failing_repack();
         self.send_keeps(now.mono);

@@ -56,13 +56,22 @@ fn restore(world: &mut World) {
     (0..3).for_each(|partition| set_leader(world, partition, LeaderChange::Broker(BrokerId(1))));
 }
 
-/// Expires all but the last cuts.
-fn expire(world: &mut World, running: &mut Running) {
+/// Expires all but the last cuts, and returns the warnings.
+fn expire(world: &mut World, running: &mut Running) -> Vec<String> {
     for _ in 0..3 {
         world.store.set_time(world.now.wall);
         world.run(running, ROUND_MS);
     }
-    block_on(world.archive.expire(&Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None }, &|_| {})).unwrap();
+    block_on(world.archive.expire(&Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None }, &|_| {}))
+        .unwrap()
+        .warnings
+}
+
+fn lose_cut_and_spare(world: &World, cut: u64) {
+    for number in [cut, cut + 1] {
+        let ending = format!("/cuts/000000/000/{number:012}");
+        world.store.remove(&world.store.names().into_iter().find(|name| name.ends_with(&ending)).unwrap());
+    }
 }
 
 fn late(world: &World, running: &Running) -> Option<String> {
@@ -123,10 +132,7 @@ fn a_repack_around_a_damaged_pack_lacks_only_that_pack_if_its_cut_and_the_spare_
     world.run(&mut running, REPACK_MS + 3 * ROUND_MS);
     let repacked = world.copy(0).generation;
     assert!(repacked > 1 && repacked + 2 < world.newest_cut());
-    for number in [repacked, repacked + 1] {
-        let ending = format!("/cuts/000000/000/{number:012}");
-        world.store.remove(&world.store.names().into_iter().find(|name| name.ends_with(&ending)).unwrap());
-    }
+    lose_cut_and_spare(&world, repacked);
 
     let state = block_on(world.archive.load(world.newest_cut())).unwrap();
     let rows = BTreeMap::from([(at(0), state.row(at(0)).unwrap().clone())]);
@@ -170,9 +176,29 @@ fn damage_to_the_own_packs_of_a_deleted_topic_keeps_none_that_it_shared() {
     expire(&mut world, &mut running);
     assert!(packs(&world).iter().all(|name| !shared.contains(name)));
 
-    let generation = world.copy(0).generation;
+    let (before, since) = (packs(&world), world.copy(0).tail_since);
     world.run(&mut running, REPACK_MS + ROUND_MS);
-    assert_eq!(world.copy(0).generation, generation, "the same damage is no reason to adopt another repack");
+    assert_eq!(packs(&world), before, "the same damage is no reason to write packs again");
+    assert!(world.copy(0).tail_since > since, "it needs no old cut");
+    assert_eq!(world.copy(0).damaged_from, Some(0));
+}
+
+#[test]
+fn a_lost_cut_that_has_named_the_own_packs_of_a_deleted_topic_does_not_hold_up_expiry_until_the_purge() {
+    let (mut world, mut running, shared) = unsealed();
+    delete(&mut world);
+    world.run(&mut running, REPACK_MS + 3 * ROUND_MS);
+    lose_cut_and_spare(&world, world.copy(0).tail_since);
+    let own: Vec<_> = packs(&world).into_iter().filter(|name| !shared.contains(name)).collect();
+    world.run(&mut running, REPACK_MS);
+    assert_eq!(expire(&mut world, &mut running), Vec::<String>::new());
+    assert_eq!(packs(&world), own);
+
+    restore(&mut world);
+    world.log(0).damaged_below = 39;
+    world.produce(0, 1);
+    world.run(&mut running, 2 * ROUND_MS);
+    world.assert_backed_up();
 }
 
 #[test]
