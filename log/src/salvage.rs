@@ -2,10 +2,9 @@
 //!
 //! Records keep their offsets and dates. A transaction's records before a hole are left out if its producer goes on after it: the hole
 //! may have had an abort marker, and the next marker would then commit them. A mirror or a backup may have those records already,
-//! so the hole gets an abort marker for them. That cannot cover a transaction of which nothing is left, or more than fit. So the last batch
-//! of each hole [says so](Header::ends_hole), and a mirror does not pass it with a transaction from before the salvage.
-//! The marker may also have been beyond the new log's end, which no batch shows. So the log's leaders tell mirrors and backups
-//! [when it was elected](Basis::salvaged_in).
+//! so the hole gets an abort marker for them. That cannot cover a transaction of which nothing is left, more than fit, or one whose
+//! marker was beyond the new log's end. So the log's leaders tell mirrors and backups [when it was elected](Basis::salvaged_in), and a
+//! mirror with records from before then stops. The last batch of each hole [says so](Header::ends_hole), for the backup's seals.
 
 mod reader;
 

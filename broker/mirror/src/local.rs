@@ -39,12 +39,12 @@ impl LocalLeaders {
         let (reply, answer) = oneshot::channel();
         self.send(at, Request::LogShape { at, reply });
         async move {
-            let shape = |LogShape { leader_epoch, start, end, epochs, open, .. }| Shape {
+            let shape = |LogShape { leader_epoch, start, end, epochs, salvaged_in, .. }| Shape {
                 leader_epoch,
                 start,
                 end,
                 epochs,
-                open,
+                salvaged_in,
             };
             answer.await.unwrap_or_else(|_| Err(stopped())).map(shape).map_or_else(Done::Failed, Done::Shape)
         }
@@ -75,9 +75,12 @@ impl LocalLeaders {
     }
 
     pub(crate) fn append(&self, append: Append) -> impl Future<Output = Done> + use<> {
-        let Append { at, leader_epoch, from, batches, infos, has_right_times, .. } = append;
+        let Append { at, leader_epoch, from, batches, infos, has_right_times, salvaged_in, .. } = append;
         let (reply, answer) = oneshot::channel();
-        self.send(at, Request::Mirror(Mirror { at, leader_epoch, from, batches, infos, has_right_times, reply }));
+        self.send(
+            at,
+            Request::Mirror(Mirror { at, leader_epoch, from, batches, infos, has_right_times, salvaged_in, reply }),
+        );
         async move { answer.await.unwrap_or_else(|_| Err(stopped())).map_or_else(Done::Failed, |_| Done::Committed) }
     }
 }

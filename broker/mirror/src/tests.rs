@@ -212,6 +212,7 @@ impl Broker {
                                 end: 0,
                                 epochs: EpochTable::new(),
                                 open: [].into(),
+                                salvaged_in: 0,
                                 awaits_replicas: false,
                             }))
                             .ok();

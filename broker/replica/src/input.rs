@@ -240,6 +240,8 @@ pub struct ForeignBatches {
     pub from: u64,
     /// At least one whole batch, in order.
     pub batches: Vec<BatchSpan>,
+    /// The [`log::Basis::salvaged_in`] of the log that they come from.
+    pub salvaged_in: u32,
 }
 
 /// The batches that a mirror has skipped, and that their producers may still retry.

@@ -43,6 +43,7 @@ pub struct Basis {
     pub edition: u32,
     /// The epoch of the last election since which this log may have holes where earlier leaders had records. 0 if there was none, and
     /// `u32::MAX` while a salvaged log waits for its election. Unlike an edition, it does not change when only the log's end is lost.
+    /// A restore with holes sets it too, and a mirror has that of the log which it has copied.
     pub salvaged_in: u32,
 }
 

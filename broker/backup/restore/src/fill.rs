@@ -397,7 +397,7 @@ mod tests {
             has_committed: false,
         };
         let batches = vec![0_u8; PARTITION_IN_FLIGHT_BYTES / 2].into();
-        let half = Append { at, leader_epoch, from: 0, batches, infos: Vec::new() };
+        let half = Append { at, leader_epoch, from: 0, batches, infos: Vec::new(), salvaged_in: 0 };
         for is_kept in [true, false] {
             pass.send(at, Ok(Some(half.clone())));
             block_on(pass.await_partition(at));

@@ -15,6 +15,8 @@ pub(crate) struct Extent {
     pub(crate) epoch: u32,
     /// An estimate.
     pub(crate) bytes: u64,
+    /// The log that was backed up may have had holes.
+    pub(crate) may_have_holes: bool,
 }
 
 impl Extent {

@@ -194,6 +194,10 @@ impl Lane {
         let from = std::mem::replace(&mut self.tip, end);
         self.tip_epoch = last.leader_epoch.unwrap_or(self.tip_epoch);
         self.is_empty = false;
-        Some(Append { at: self.at, leader_epoch: self.leader_epoch, from, batches, infos })
+        // The backup's own number would not do: a copy can have kept records that its log has lost.
+        let is_hole =
+            |info: &BatchInfo| self.skipping.as_ref().is_some_and(|skipping| skipping.tag.is_on(&info.header));
+        let salvaged_in = if self.extent.may_have_holes || infos.iter().any(is_hole) { self.leader_epoch.0 } else { 0 };
+        Some(Append { at: self.at, leader_epoch: self.leader_epoch, from, batches, infos, salvaged_in })
     }
 }

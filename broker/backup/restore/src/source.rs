@@ -72,12 +72,19 @@ pub(crate) fn extents(chosen: &Chosen, later: &State) -> BTreeMap<TopicPartition
             row.end.as_ref().and_then(|end| end.epoch).max(stored).unwrap_or(0).max(row.leader_epoch)
         });
         let copy = later.row(*at).or_else(|| chosen.state.row(*at)).and_then(|row| row.copy.as_ref());
+        let may_have_holes = copy.is_some_and(|copy| copy.salvaged_in > 0);
         let bytes = copy.filter(|_| start < end).map_or(0, |copy| {
             let bytes = copy.sealed_bytes.saturating_add(copy.tail_bytes);
-            let whole = Extent { start: copy.first, end: archive::stored_offset(copy).max(copy.first), epoch, bytes };
+            let whole = Extent {
+                start: copy.first,
+                end: archive::stored_offset(copy).max(copy.first),
+                epoch,
+                bytes,
+                may_have_holes,
+            };
             whole.bytes_below(end) - whole.bytes_below(start)
         });
-        (*at, Extent { start, end, epoch, bytes })
+        (*at, Extent { start, end, epoch, bytes, may_have_holes })
     };
     chosen.spans.iter().map(extent).collect()
 }

@@ -33,6 +33,8 @@ pub struct Append {
     pub from: u64,
     pub batches: Bytes,
     pub infos: Vec<BatchInfo>,
+    /// The leader epoch if the log may have holes with these batches, or else 0. No link then takes it for equal to another.
+    pub salvaged_in: u32,
 }
 
 /// Every call ends within a bounded time.

@@ -150,7 +150,12 @@ mod tests {
             open: open.iter().copied().collect(),
             ..Shape::default()
         };
-        Lane::new(partition(1, 0), Extent { start: 0, end: 10, epoch: 1, bytes: 0 }, shape, Some((tag(), checked)))
+        Lane::new(
+            partition(1, 0),
+            Extent { start: 0, end: 10, epoch: 1, ..Extent::default() },
+            shape,
+            Some((tag(), checked)),
+        )
     }
 
     fn tag() -> Tag {

@@ -145,6 +145,8 @@ pub struct Mirror {
     pub infos: Vec<BatchInfo>,
     /// Their source vouches for the largest timestamps in the headers, so the records need not be read.
     pub has_right_times: bool,
+    /// The [`log::Basis::salvaged_in`] of their source. A mirror takes it if it is empty, and a restore if it is higher.
+    pub salvaged_in: u32,
     /// Gets the offset after the last batch once they are committed. After an error, any number of them may be in the log.
     ///
     /// `OffsetOutOfRange`: the log does not end at `from`. `CorruptMessage`: the batches do not continue it. `UnknownLeaderEpoch`:

@@ -37,6 +37,8 @@ pub struct ForeignAppend {
     pub batches: Bytes,
     /// One for each of them, [with its real largest timestamp](with_real_times).
     pub infos: Vec<BatchInfo>,
+    /// The [`log::Basis::salvaged_in`] of the log that they come from.
+    pub salvaged_in: u32,
 }
 
 /// The batches one by one. None if the infos do not describe them, or one has no leader epoch or is too large for a log.
@@ -77,16 +79,13 @@ pub fn with_real_times(batches: &Bytes, mut infos: Vec<BatchInfo>) -> Vec<BatchI
 impl Partition {
     /// Appends foreign batches if this replica leads a mirror or is being restored. [`PartitionIo::reply`] gets the answer.
     pub fn append_foreign(&mut self, request: ForeignAppend, now: Now, out: &mut dyn PartitionIo) {
-        let ForeignAppend { id, deadline, leader_epoch, from, batches, infos } = request;
+        let ForeignAppend { id, deadline, leader_epoch, from, batches, infos, salvaged_in } = request;
         let Some((spans, payload, times)) = split(&batches, &infos) else {
             return self.answer(id, ProduceOutcome::Refused(ErrorCode::CorruptMessage), now, out);
         };
         let (before, end) = (self.log.end_offset(), spans.last().map(|last| last.end));
-        if infos.iter().any(|info| info.header.ends_hole()) {
-            self.replica.will_copy_hole();
-        }
         self.writing.exempt(id);
-        let foreign = ForeignBatches { id, deadline, leader_epoch, from, batches: spans };
+        let foreign = ForeignBatches { id, deadline, leader_epoch, from, batches: spans, salvaged_in };
         self.log.expect_times(times);
         self.step_with(Input::Foreign(foreign), payload, now, out);
         let after = self.log.end_offset();

@@ -257,10 +257,14 @@ impl Shard {
     }
 
     fn mirror(&mut self, mirror: Mirror) {
-        let Mirror { at, leader_epoch, from, batches, infos, reply, .. } = mirror;
+        let Mirror { at, leader_epoch, from, batches, infos, salvaged_in, reply, .. } = mirror;
         let (id, now) = (self.core.io.enter(Open::Mirror(reply)), self.now());
         let deadline = now.at.saturating_add(limits::FOREIGN_APPEND_MS);
-        self.core.append_foreign(at, ForeignAppend { id, deadline, leader_epoch, from, batches, infos }, now);
+        self.core.append_foreign(
+            at,
+            ForeignAppend { id, deadline, leader_epoch, from, batches, infos, salvaged_in },
+            now,
+        );
     }
 
     fn on_producers_order(&mut self, order: ProducersOrder) {

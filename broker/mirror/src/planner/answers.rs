@@ -130,6 +130,11 @@ impl LinkCopy {
         status.peer_high_watermark = high_watermark.max(floor).or(status.peer_high_watermark);
         status.peer_log_start = log_start.or(status.peer_log_start);
         let epoch = partition.leader.map(|leader| leader.epoch);
+        if let (Outcome::Records(records), Phase::Comparing(search)) = (&outcome, &mut partition.phase)
+            && !records.is_empty()
+        {
+            search.source_salvaged_in = Some(response.salvaged_in);
+        }
         let verdict = match (outcome, &mut partition.phase) {
             (Outcome::Diverged(theirs), Phase::Comparing(search)) if search.asks_for_end => {
                 return self.agree(part, Some(theirs.end), jobs, now);
@@ -271,11 +276,8 @@ impl LinkCopy {
         let Some(partition) = self.current(part) else { return };
         let Phase::Comparing(search) = &partition.phase else { return };
         let limit = partition.status.peer_high_watermark.unwrap_or(0);
-        let (tip, epoch) = (search.tip(), partition.leader.map(|leader| leader.epoch));
-        // A salvaged log begins a leader epoch, so the source still knows every transaction that it has sent in this one.
-        let since = partition.copied_since.filter(|(known, _)| *known == epoch).map_or(tip.end, |(_, since)| since);
-        let stream = Stream::new(tip, search.may_be_lost(since), limit);
-        (partition.compared, partition.copied_since) = (search.compared(), Some((epoch, since)));
+        let stream = Stream::new(search.tip(), limit);
+        partition.compared = search.compared();
         let is_caught_up = stream.is_caught_up();
         if is_caught_up {
             (partition.failures, partition.goes_alone) = (0, false);
@@ -306,8 +308,8 @@ impl LinkCopy {
         let Some(Phase::Copying(stream)) = self.current(part).map(|partition| &mut partition.phase) else { return };
         stream.forget(part.offset);
         stream.extend_to(high_watermark.unwrap_or(0));
-        stream.note_salvage(response.salvaged_in);
-        let run = Run { has_right_times: response.has_right_times, ..Run::check(records, part.offset) };
+        let Response { has_right_times, salvaged_in, .. } = response;
+        let run = Run { has_right_times, salvaged_in, ..Run::check(records, part.offset) };
         let is_empty = run.infos.is_empty() && run.stop.is_none();
         let offsets = run.base().zip(run.end()).and_then(|(base, end)| usize::try_from(end - base).ok());
         let record_bytes = offsets.and_then(|offsets| run.bytes.len().checked_div(offsets));
@@ -342,7 +344,9 @@ impl LinkCopy {
         let Some(partition) = self.current(part) else { return };
         let (Phase::Copying(stream), led) = (&mut partition.phase, partition.led) else { return };
         let stop = loop {
-            let Some((from, response, Run { bytes, infos, stop, has_right_times })) = stream.take(led.own_from) else {
+            let Some((from, response, Run { bytes, infos, stop, has_right_times, salvaged_in })) =
+                stream.take(led.own_from)
+            else {
                 return;
             };
             if infos.is_empty() {
@@ -351,7 +355,17 @@ impl LinkCopy {
                 let (pending, leader_epoch) =
                     (Pending::Append { part, response, bytes: bytes.len() }, led.leader_epoch);
                 let append = |id| {
-                    Effect::Append(Append { id, link, at, leader_epoch, from, batches: bytes, infos, has_right_times })
+                    Effect::Append(Append {
+                        id,
+                        link,
+                        at,
+                        leader_epoch,
+                        from,
+                        batches: bytes,
+                        infos,
+                        has_right_times,
+                        salvaged_in,
+                    })
                 };
                 jobs.begin(link, pending, append);
             }
@@ -366,8 +380,8 @@ impl LinkCopy {
             ),
             Stop::Invalid(why) => (CopyState::Failed, format!("the source's log cannot be copied {why}")),
             // The logs differ, although no sample could show it.
-            Stop::Straddles | Stop::LostMarker(_) => {
-                let fork = if let Stop::LostMarker(first) = stop { Fork::At(first) } else { Fork::Unknown };
+            Stop::Straddles | Stop::OtherHoles => {
+                let fork = Fork::Unknown;
                 let leader_epoch = partition.leader.map(|leader| leader.epoch);
                 partition.compared = Some(Compared { leader_epoch, upto: stream.tip.end, difference: Some(fork) });
                 return self.conclude(at, CopyState::Diverged, Some(fork), jobs, now);

@@ -8,7 +8,6 @@ use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, BatchError, BatchInfo, Header, Limits, Origin};
 use protocol::ids::LeaderEpoch;
 use protocol::limits::LINK_EPOCH_GAP;
-use std::collections::BTreeMap;
 
 /// Where all of Kafka's message formats have their version.
 const MAGIC_AT: usize = 16;
@@ -22,6 +21,8 @@ pub(super) struct Run {
     pub(super) stop: Option<Stop>,
     /// The source vouches for the largest timestamps in the headers.
     pub(super) has_right_times: bool,
+    /// See [`super::messages::Fetched::salvaged_in`].
+    pub(super) salvaged_in: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,8 +33,8 @@ pub(super) enum Stop {
     Invalid(String),
     /// It begins inside the local log, and ends beyond it. No copy of the source's log ends there.
     Straddles,
-    /// A salvage may have lost the marker of the local log's transaction that begins at this offset, and it lay no later than this batch.
-    LostMarker(u64),
+    /// It comes from a log with other holes than the local one has.
+    OtherHoles,
 }
 
 /// The end of the local log, including appends that are under way.
@@ -42,6 +43,8 @@ pub(super) struct Tip {
     pub(super) end: u64,
     pub(super) epoch: Option<u32>,
     pub(super) is_empty: bool,
+    /// See [`super::messages::Shape::salvaged_in`].
+    pub(super) salvaged_in: u32,
 }
 
 impl Run {
@@ -68,7 +71,7 @@ impl Run {
             infos.push(info);
         };
         let bytes = repaired.map_or(records, BytesMut::freeze).slice(..len);
-        let mut run = Self { bytes, infos, stop, has_right_times: false };
+        let mut run = Self { bytes, infos, stop, has_right_times: false, salvaged_in: 0 };
         run.drop_below(offset);
         run
     }
@@ -97,6 +100,9 @@ impl Run {
     /// a gap before the first batch would prove nothing.
     pub(super) fn continue_from(&mut self, tip: Tip, own_from: LeaderEpoch) {
         self.drop_below(tip.end);
+        if !tip.is_empty && !self.infos.is_empty() && self.salvaged_in != tip.salvaged_in {
+            return self.truncate(0, Stop::OtherHoles);
+        }
         if let Some(first) = self.infos.first().map(|info| info.header).filter(|first| first.base_offset < tip.end) {
             if first.record_count == 0 {
                 self.shorten_first(&first, tip);
@@ -120,33 +126,11 @@ impl Run {
         }
     }
 
-    /// Removes the transactions from `open` that these batches end, and stops if any are left where a salvage may have lost markers. The
-    /// source may know nothing of them, so their producers' next markers could commit aborted records.
-    ///
-    /// Those places are the end of each hole, and the end that the salvaged log had. A leader epoch begins at that one. The source names
-    /// only its last salvage, so every rise from an epoch below `salvaged_in` counts.
-    pub(super) fn end_transactions(&mut self, open: &mut BTreeMap<i64, u64>, tip: Tip, salvaged_in: u32) {
-        let mut last = tip.epoch;
-        let lost = self.infos.iter().enumerate().find_map(|(index, BatchInfo { header, .. })| {
-            let before = std::mem::replace(&mut last, header.leader_epoch);
-            let may_follow_salvage = before < header.leader_epoch && before.is_some_and(|epoch| epoch < salvaged_in);
-            // A marker after that end may be the one of a later transaction.
-            if !may_follow_salvage && header.attributes.is_control() && header.record_count > 0 {
-                open.remove(&header.producer_id);
-            }
-            let may_lack_marker = may_follow_salvage || header.ends_hole();
-            if may_lack_marker { open.values().min().map(|first| (index, *first)) } else { None }
-        });
-        if let Some((index, first)) = lost {
-            self.truncate(index, Stop::LostMarker(first));
-        }
-    }
-
     /// Replaces an empty first batch by a filler for the part beyond the log end. The source has compacted records that
     /// were copied before. The batches after it are left to the next fetch, because joining them would be a copy.
     fn shorten_first(&mut self, first: &Header, tip: Tip) {
         let filler = batch::gap(tip.end, first.next_offset(), first.leader_epoch.max(tip.epoch).unwrap_or(0));
-        *self = Self::check(filler.into(), tip.end);
+        *self = Self { salvaged_in: self.salvaged_in, ..Self::check(filler.into(), tip.end) };
     }
 
     /// Gives each batch without an epoch that of the batch before it, as the source's epoch table does.

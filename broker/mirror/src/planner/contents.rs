@@ -72,10 +72,13 @@ impl Contents {
     }
 
     /// Takes the local batch. There is none if retention has just removed it, or if it is not committed.
-    pub(super) fn take_ours(&mut self, ours: Option<Sample>, high_watermark: u64) {
+    /// `needs_theirs`: the source is asked even if it is empty.
+    pub(super) fn take_ours(&mut self, ours: Option<Sample>, high_watermark: u64, needs_theirs: bool) {
         self.ours = ours;
         match ours {
-            Some(ours) if ours.header.record_count > 0 => self.room = ours.header.total_len().min(FETCH_BYTES_MAX),
+            Some(ours) if ours.header.record_count > 0 || needs_theirs => {
+                self.room = ours.header.total_len().min(FETCH_BYTES_MAX)
+            }
             // A leader that knows its high watermark has copied the batches above it itself, after a comparison.
             None if self.next_offset() >= Some(high_watermark) => self.open.end = high_watermark,
             _ => self.take_theirs(None),
@@ -92,7 +95,11 @@ impl Contents {
         let (Some(offset), ours) = (self.next_offset(), self.ours.take()) else { return };
         let base = ours.map_or(offset, |ours| ours.header.base_offset.min(offset));
         let end = ours.map_or(0, |ours| ours.header.next_offset()).max(offset + 1);
-        match ours.zip(theirs).and_then(|(ours, theirs)| ours.matches(&theirs)) {
+        match ours
+            .filter(|ours| ours.header.record_count > 0)
+            .zip(theirs)
+            .and_then(|(ours, theirs)| ours.matches(&theirs))
+        {
             Some(true) => (self.open.start, self.has_matched) = (end, true),
             Some(false) => (self.open.end, self.differs) = (base, true),
             // Before a difference, only what is known to be the same may stay.

@@ -60,8 +60,6 @@ pub(super) struct Partition {
     /// It was part of a response that was too large to be read, so it shares no request until it makes progress.
     pub(super) goes_alone: bool,
     pub(super) compared: Option<Compared>,
-    /// The source's leader epoch of the last attempt that has copied, and where the log ended before the first one in that epoch.
-    pub(super) copied_since: Option<(Option<u32>, u64)>,
     /// A divergence that no equal last batch has refuted since.
     known_divergence: Option<Fork>,
     pub(super) status: Status,
@@ -148,7 +146,6 @@ impl LinkCopy {
                     diverging_since: None,
                     goes_alone: false,
                     compared: None,
-                    copied_since: None,
                     known_divergence: None,
                     status: Status::default(),
                 }

@@ -127,6 +127,8 @@ pub struct Append {
     pub infos: Vec<BatchInfo>,
     /// See [`Fetched::with_right_times`].
     pub has_right_times: bool,
+    /// See [`Fetched::salvaged_in`].
+    pub salvaged_in: u32,
 }
 
 /// The result of an [`Effect`].
@@ -202,6 +204,6 @@ pub struct Shape {
     pub start: u64,
     pub end: u64,
     pub epochs: EpochTable,
-    /// Where each open transaction begins, by its producer.
-    pub open: BTreeMap<i64, u64>,
+    /// Its own [`Fetched::salvaged_in`], or that of the log which it has copied.
+    pub salvaged_in: u32,
 }

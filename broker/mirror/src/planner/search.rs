@@ -5,12 +5,14 @@
 //!
 //! A source also accepts an epoch that it has forgotten with its records. So at or below its log start, a divergence counts only if the
 //! source has named the epoch before it. Otherwise it is [`Fork::Unknown`].
+//!
+//! So is that of logs with different [holes](Shape::salvaged_in), whatever their epochs and samples say. A hole can be anywhere, and can
+//! have changed the outcome of a transaction that began before it.
 
 use broker_engine::mailbox::message::StoredBatch;
 use log::epochs::EpochEnd;
 use protocol::batch::Sample;
 use protocol::metadata::links::PeerKind;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::batches::Tip;
@@ -41,6 +43,8 @@ pub(super) struct Search {
     contents: Option<Contents>,
     earlier: Option<Compared>,
     tail: Tail,
+    /// Known once the source has sent a batch.
+    pub(super) source_salvaged_in: Option<u32>,
     /// The logs agree, and the source is asked where its own ends.
     pub(super) asks_for_end: bool,
     /// What the log has to inherit if it agrees.
@@ -122,6 +126,7 @@ impl Search {
             contents: None,
             earlier,
             tail,
+            source_salvaged_in: None,
             asks_for_end: false,
             deleted: Vec::new(),
         }
@@ -129,14 +134,7 @@ impl Search {
 
     pub(super) fn tip(&self) -> Tip {
         let epoch = if let Tail::Gap(epoch) = self.tail { Some(epoch) } else { self.epoch_before(self.log.end) };
-        Tip { end: self.log.end, epoch, is_empty: self.log.start == self.log.end }
-    }
-
-    /// Those [open transactions](Shape::open) from before this offset that a salvage at the source may have lost. Kafka has no salvage,
-    /// and its compaction can leave an empty batch with any sequence number that a producer has sent.
-    pub(super) fn may_be_lost(&self, offset: u64) -> BTreeMap<i64, u64> {
-        let open = self.log.open.iter().map(|(producer, first)| (*producer, *first));
-        open.filter(|(_, first)| self.kind == PeerKind::Seawall && *first < offset).collect()
+        Tip { end: self.log.end, epoch, is_empty: self.log.start == self.log.end, salvaged_in: self.log.salvaged_in }
     }
 
     fn epoch_before(&self, offset: u64) -> Option<u32> {
@@ -228,7 +226,9 @@ impl Search {
             }
             return Verdict::Diverged(Fork::At(self.offset));
         }
-        self.sample(|contents| contents.take_ours(ours, high_watermark))
+        // This log may consist of a hole, and only a batch tells whether the source has that too.
+        let needs_theirs = self.log.salvaged_in > 0 && self.source_salvaged_in.is_none();
+        self.sample(|contents| contents.take_ours(ours, high_watermark, needs_theirs))
     }
 
     /// `is_rationed`: the source may have passed the partition over.
@@ -252,10 +252,13 @@ impl Search {
     fn sample(&mut self, step: impl FnOnce(&mut Contents)) -> Verdict {
         let contents = self.contents.as_mut().expect("samples are asked for only once the epochs are compared");
         step(contents);
-        if let Some(offset) = contents.next_offset() {
+        let has_other_holes = self.log.start < self.log.end
+            && self.source_salvaged_in.is_some_and(|theirs| theirs != self.log.salvaged_in);
+        if let Some(offset) = contents.next_offset().filter(|_| !has_other_holes) {
             return if contents.has_ours() { Verdict::AskAgain } else { Verdict::Sample(offset) };
         }
-        let difference = contents.difference(&self.log.epochs).map(Fork::At);
+        let difference =
+            if has_other_holes { Some(Fork::Unknown) } else { contents.difference(&self.log.epochs).map(Fork::At) };
         self.earlier = Some(Compared { leader_epoch: Some(self.leader_epoch), upto: self.offset, difference });
         self.verdict(difference)
     }

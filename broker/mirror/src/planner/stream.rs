@@ -6,7 +6,6 @@
 //! from the log end, or from before it, has shown that the source lacks them.
 
 use protocol::ids::LeaderEpoch;
-use std::collections::BTreeMap;
 
 use super::batches::{Run, Tip};
 use super::messages::JobId;
@@ -18,10 +17,6 @@ use crate::limits::{
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) tip: Tip,
-    /// The open transactions that the log may have from before a salvage at the source: where each begins, by its producer.
-    earlier_transactions: BTreeMap<i64, u64>,
-    /// The source's leader epoch that began with its last salvage, or 0.
-    salvaged_in: u32,
     /// The source has records to fetch below this offset.
     limit: u64,
     /// By offset.
@@ -107,18 +102,8 @@ pub(super) struct Want {
 }
 
 impl Stream {
-    pub(super) fn new(tip: Tip, earlier_transactions: BTreeMap<i64, u64>, limit: u64) -> Self {
-        Self {
-            tip,
-            earlier_transactions,
-            salvaged_in: 0,
-            limit,
-            ranges: Vec::new(),
-            sizes: None,
-            window: WINDOW_BYTES_MIN,
-            uncommitted_bytes: 0,
-            appends: 0,
-        }
+    pub(super) fn new(tip: Tip, limit: u64) -> Self {
+        Self { tip, limit, ranges: Vec::new(), sizes: None, window: WINDOW_BYTES_MIN, uncommitted_bytes: 0, appends: 0 }
     }
 
     pub(super) fn is_caught_up(&self) -> bool {
@@ -131,10 +116,6 @@ impl Stream {
 
     pub(super) fn extend_to(&mut self, high_watermark: u64) {
         self.limit = self.limit.max(high_watermark);
-    }
-
-    pub(super) fn note_salvage(&mut self, epoch: u32) {
-        self.salvaged_in = self.salvaged_in.max(epoch);
     }
 
     /// What to fetch next with requests of about `fetch_bytes`. `record_bytes` counts until batches have arrived.
@@ -220,13 +201,17 @@ impl Stream {
         let index = self.ranges.iter().position(|range| range.response().is_some() && range.covers().0 <= from)?;
         let RangeState::Arrived { response, mut run } = self.ranges.remove(index).state else { return None };
         run.continue_from(self.tip, own_from);
-        run.end_transactions(&mut self.earlier_transactions, self.tip, self.salvaged_in);
         if let Some(last) = run.infos.last() {
             assert!(self.tip.is_empty || run.base() >= Some(from), "no offset is appended twice");
             assert!(last.header.next_offset() > from, "an append moves the log end forward");
             assert!(last.header.leader_epoch >= self.tip.epoch, "leader epochs never fall within a log");
             assert!(last.header.leader_epoch < Some(own_from.0), "copied epochs stay below this cluster's own");
-            self.tip = Tip { end: last.header.next_offset(), epoch: last.header.leader_epoch, is_empty: false };
+            self.tip = Tip {
+                end: last.header.next_offset(),
+                epoch: last.header.leader_epoch,
+                is_empty: false,
+                salvaged_in: run.salvaged_in,
+            };
             self.uncommitted_bytes += run.bytes.len();
             self.appends += 1;
         }

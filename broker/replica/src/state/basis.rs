@@ -6,15 +6,16 @@
 //! begins an *edition*, and the followers of other editions copy anew. A salvaged log begins one too, so a follower that has missed an
 //! unclean election and an edition may have the only copy of any of its records, and sets them all aside.
 //!
-//! The basis also has the epoch in which a log with [holes](log::salvage) was elected, for mirrors and backups. Later editions keep it.
+//! The basis also has the epoch in which a log with [holes](log::salvage) was elected or restored, for mirrors and backups. Later editions
+//! keep it, and a mirror has the number of the log that it has copied. So two logs with the same number have the same holes.
 //!
 //! Durability comes first: members leave the ISR for this one at a time, and only while all others are in it. One that has lost its basis
 //! serves no consumer meanwhile.
 
+use super::Replica;
 use super::leader::Leadership;
 use super::own::Own;
 use super::own_log::OwnLog;
-use super::{Replica, Role};
 use crate::effect::Effect;
 use crate::input::{FollowerLog, Pushed};
 use log::Basis;
@@ -41,7 +42,19 @@ impl OwnLog {
     pub(super) fn lead_in(&mut self, epoch: LeaderEpoch) {
         if !self.has(self.basis) {
             self.basis = self.basis_at(self.end, epoch.0);
-            self.basis.salvaged_in = self.basis.salvaged_in.min(epoch.0);
+            if self.basis.salvaged_in == u32::MAX {
+                self.basis.salvaged_in = epoch.0;
+            }
+        }
+    }
+
+    /// The leader of this epoch is about to append batches of another log. A restore learns of holes as it goes. A mirror takes the number
+    /// only while it is empty, and begins an edition: a replica that is away may have the records of those holes under the same epochs.
+    pub(super) fn take_holes(&mut self, salvaged_in: u32, is_restoring: bool, epoch: LeaderEpoch) {
+        if is_restoring {
+            self.basis.salvaged_in = self.basis.salvaged_in.max(salvaged_in);
+        } else if self.start == self.end && salvaged_in != self.basis.salvaged_in {
+            self.basis = Basis { edition: epoch.0, salvaged_in, ..self.basis };
         }
     }
 
@@ -53,14 +66,16 @@ impl OwnLog {
         if is_obsolete || (theirs.edition == ours.edition && theirs.end > ours.end.max(self.end)) {
             self.basis = theirs;
         }
-        // A mirror raises it without beginning an edition.
+        // A restore raises it without beginning an edition.
         self.basis.salvaged_in = self.basis.salvaged_in.max(theirs.salvaged_in);
     }
 
     /// Whether a follower's log, which is a prefix of this one, may have other values for some keys even once it has caught up.
     pub(super) fn differs_from(&self, s: &FollowerLog) -> bool {
         let Some(theirs) = s.basis.filter(|_| !s.is_empty()) else { return false };
-        !self.has(theirs) || (theirs.edition != self.basis.edition && theirs.end.max(self.basis.end) > self.start)
+        let reach = if theirs.salvaged_in == self.basis.salvaged_in { 0 } else { s.log_end };
+        !self.has(theirs)
+            || (theirs.edition != self.basis.edition && theirs.end.max(self.basis.end).max(reach) > self.start)
     }
 }
 
@@ -78,17 +93,6 @@ impl Replica {
     /// Whether this log may lack records that the leader of this epoch had, although its epochs agree and even if it is a mirror's.
     pub fn may_be_salvaged_since(&self, epoch: LeaderEpoch) -> bool {
         epoch.0 < self.own.log.basis.edition && self.view().is_some_and(|view| Some(epoch) < view.unclean.epoch)
-    }
-
-    /// This leader is about to copy the end of a hole from another cluster. If an election here has lost records, earlier leaders may have
-    /// had those of the hole, and a backup may still have them.
-    pub fn will_copy_hole(&mut self) {
-        if let Role::Leader(leadership) = &self.role
-            && let Some(epoch) = leadership.view.unclean.epoch
-        {
-            let basis = &mut self.own.log.basis;
-            basis.salvaged_in = basis.salvaged_in.max(epoch.0);
-        }
     }
 
     /// A compaction up to this offset is about to begin. A lost basis stays, since nothing else shows the loss.
@@ -115,7 +119,9 @@ impl Leadership {
         let is_undated = self.view.foreign.is_mirror() || last < self.view.foreign.log.own_from;
         let has_missed_election = self.view.predates_unclean(last)
             || (is_undated && Some(LeaderEpoch(theirs.edition)) < self.view.unclean.epoch);
-        let overlaps = s.log_start.max(log.start) < s.log_end.min(log.basis.end);
+        // Nothing says how far the holes reach that a mirror has copied.
+        let holes_end = if theirs.salvaged_in == log.basis.salvaged_in { log.basis.end } else { u64::MAX };
+        let overlaps = s.log_start.max(log.start) < s.log_end.min(holes_end);
         has_missed_edition && has_missed_election && overlaps
     }
 

@@ -29,6 +29,8 @@ pub struct LogShape {
     pub epochs: EpochTable,
     /// Where each open transaction begins, by its producer.
     pub open: BTreeMap<i64, u64>,
+    /// See [`log::Basis::salvaged_in`].
+    pub salvaged_in: u32,
     /// A restore that skips damage may not append before all replicas have subscribed.
     pub awaits_replicas: bool,
 }
@@ -134,6 +136,7 @@ impl Replica {
             end: log.end,
             epochs: log.epochs.clone(),
             open,
+            salvaged_in: log.basis.salvaged_in,
             awaits_replicas: leadership.may_contradict_a_replica(&self.own),
         })
     }
@@ -213,7 +216,8 @@ impl Leadership {
             && self.view.members.keys().any(|id| *id != own.id.me && self.positions.reported(*id).is_none())
     }
 
-    fn append_foreign(&self, foreign: Box<ForeignBatches>, own: &Own, effects: &mut Vec<Effect>) -> LogOp {
+    fn append_foreign(&self, foreign: Box<ForeignBatches>, own: &mut Own, effects: &mut Vec<Effect>) -> LogOp {
+        own.log.take_holes(foreign.salvaged_in, own.foreign.is_restoring, self.epoch());
         let (base, end) = (own.log.end, foreign.batches.last().map_or(own.log.end, |last| last.end));
         effects.push(Effect::Append { produced: false, base, end, leader_epoch: self.epoch() });
         LogOp::AppendForeign(foreign)

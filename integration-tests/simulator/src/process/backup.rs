@@ -36,11 +36,11 @@ impl Process {
             BackupOrder::Transactions(at, question) => {
                 self.ask_partition::<transactions::Coordinator>(caller, at, &own_client(), question, now);
             }
-            BackupOrder::Append(restore::Append { at, leader_epoch, from, batches, infos }) => {
+            BackupOrder::Append(restore::Append { at, leader_epoch, from, batches, infos, salvaged_in }) => {
                 let (id, deadline) = (self.enter_append(Asker::Client(call), at), moment.at + FOREIGN_APPEND_MS);
                 self.core.append_foreign(
                     at,
-                    ForeignAppend { id, deadline, leader_epoch, from, batches, infos },
+                    ForeignAppend { id, deadline, leader_epoch, from, batches, infos, salvaged_in },
                     moment,
                 );
             }

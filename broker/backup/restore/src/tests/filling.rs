@@ -207,7 +207,8 @@ fn tag() -> Tag {
 /// The lane of a restore that skips damage, for a log that has one hole in epoch 3 below `log_end`.
 fn lane_with_a_hole(end: u64, log_end: u64) -> Lane {
     let shape = Shape { leader_epoch: LeaderEpoch(9), end: log_end, last_epoch: Some(3), ..Shape::default() };
-    let mut lane = Lane::new(partition(1, 0), Extent { start: 0, end, epoch: 4, bytes: 0 }, shape, Some((tag(), 0)));
+    let mut lane =
+        Lane::new(partition(1, 0), Extent { start: 0, end, epoch: 4, ..Extent::default() }, shape, Some((tag(), 0)));
     let (_, infos) = tag().hole(&(0..log_end), 3).unwrap();
     lane.recall(&[infos[0].header]);
     lane
@@ -237,6 +238,18 @@ fn a_hole_at_the_end_of_the_cut_ends_in_the_epoch_of_the_cut() {
 }
 
 #[test]
+fn a_log_counts_as_salvaged_if_the_restore_leaves_a_hole_or_its_source_may_have_had_one() {
+    let (bytes, infos) = piece(0, 10);
+    for (may_have_holes, salvaged_in) in [(false, 0), (true, 9)] {
+        let shape = Shape { leader_epoch: LeaderEpoch(9), ..Shape::default() };
+        let extent = Extent { end: 20, may_have_holes, ..Extent::default() };
+        let mut lane = Lane::new(partition(1, 0), extent, shape, Some((tag(), 0)));
+        assert_eq!(lane.take(0, &bytes, &infos).unwrap().unwrap().salvaged_in, salvaged_in);
+        assert_eq!(lane.skip(10, 20).unwrap().unwrap().salvaged_in, 9);
+    }
+}
+
+#[test]
 fn a_hole_is_limited_in_length_and_ends_within_the_cut() {
     let too_far = 10 + HOLE_OFFSETS_MAX;
     assert_eq!(lane_with_a_hole(too_far, 9).skip(9, too_far).unwrap_err().code, ErrorCode::BackupDamaged);
@@ -257,7 +270,7 @@ fn a_log_that_has_been_open_is_not_touched() {
 
 fn lane(start: u64, end: u64, log_end: u64) -> Lane {
     let shape = Shape { leader_epoch: LeaderEpoch(9), start, end: log_end, ..Shape::default() };
-    Lane::new(partition(1, 0), Extent { start, end, epoch: 0, bytes: 0 }, shape, None)
+    Lane::new(partition(1, 0), Extent { start, end, ..Extent::default() }, shape, None)
 }
 
 fn piece(base: u64, records: u32) -> (Bytes, Vec<BatchInfo>) {

@@ -47,8 +47,18 @@ impl Target for Leaders {
     }
 
     fn append(&self, append: Append) -> BoxFuture<'static, Result<u64, ApiError>> {
-        let (Append { at, leader_epoch, from, batches, infos }, (reply, answer)) = (append, oneshot::channel());
-        let request = Request::Mirror(Mirror { at, leader_epoch, from, batches, infos, has_right_times: false, reply });
+        let (Append { at, leader_epoch, from, batches, infos, salvaged_in }, (reply, answer)) =
+            (append, oneshot::channel());
+        let request = Request::Mirror(Mirror {
+            at,
+            leader_epoch,
+            from,
+            batches,
+            infos,
+            has_right_times: false,
+            salvaged_in,
+            reply,
+        });
         self.queues[self.context.shards.index_of(at)].send(request).ok();
         let closed = |_| Err(ApiError::new(ErrorCode::NotLeader, "the partition was closed before it answered"));
         answer.map(move |answer| answer.unwrap_or_else(closed)).boxed()

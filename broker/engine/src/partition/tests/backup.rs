@@ -62,19 +62,17 @@ impl Trio {
 }
 
 #[test]
-fn a_mirror_that_copies_a_hole_after_an_unclean_election_counts_as_salvaged_in_all_replicas() {
-    for (is_unclean, salvaged_in) in [(false, 0), (true, SOURCE_EPOCH + LINK_EPOCH_GAP)] {
-        let mut trio = Trio::mirror();
-        trio.commit(|view| view.unclean.epoch = is_unclean.then_some(view.leader_epoch));
-        trio.settle();
-        let stored = |trio: &mut Trio| [1, 2, 3].map(|id| trio.with(id, |p, _, _| p.log.basis().salvaged_in));
-        assert!(matches!(trio.copy(&[plain(0, 1, 10)]), Some(Ok(_))));
-        assert_eq!(stored(&mut trio), [0; 3]);
-        let mut end = protocol::batch::gap(1, 2, SOURCE_EPOCH);
-        protocol::batch::set_producer(&mut end, -1, -1, Header::END_OF_HOLE);
-        assert!(matches!(trio.copy(&[end]), Some(Ok(_))));
-        assert_eq!(stored(&mut trio), [salvaged_in; 3]);
-        assert_eq!(trio.extract(1, &request(0, 2)).expect("it leads").salvaged_in, salvaged_in);
+fn a_mirror_takes_the_holes_of_its_source_only_while_it_is_empty_and_a_restore_at_any_time() {
+    for (is_restore, named, expected) in [(false, [5, 0], 5), (false, [0, 5], 0), (true, [0, 5], 5), (true, [5, 0], 5)]
+    {
+        let mut trio = if is_restore { Trio::restoring() } else { Trio::mirror() };
+        for (offset, salvaged_in) in (0..2).zip(named) {
+            trio.offer_salvaged(offset, &[plain(offset, 1, 10)], salvaged_in);
+            trio.settle();
+            assert_eq!(trio.last_outcome(), Some(Ok(offset + 1)));
+        }
+        assert_eq!([1, 2, 3].map(|id| trio.with(id, |p, _, _| p.log.basis().salvaged_in)), [expected; 3]);
+        assert_eq!(trio.with(1, |p, _, _| p.replica().log_shape()).expect("it leads").salvaged_in, expected);
     }
 }
 

@@ -95,6 +95,10 @@ impl Trio {
     }
 
     fn offer_from(&mut self, from: u64, all: &[Vec<u8>]) {
+        self.offer_salvaged(from, all, 0);
+    }
+
+    pub(super) fn offer_salvaged(&mut self, from: u64, all: &[Vec<u8>], salvaged_in: u32) {
         self.requests += 1;
         let info = |batch: &Vec<u8>| check(batch, &Limits::default(), Origin::Cluster).expect("a sound batch");
         let request = ForeignAppend {
@@ -104,6 +108,7 @@ impl Trio {
             from,
             batches: all.concat().into(),
             infos: all.iter().map(info).collect(),
+            salvaged_in,
         };
         self.with(self.leader(), |p, now, out| p.append_foreign(request, now, out));
     }

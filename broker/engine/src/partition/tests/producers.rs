@@ -491,7 +491,7 @@ fn all_replicas_of_a_mirror_find_a_time_that_a_plausible_header_hides() {
     let (header, batches) = (Header::parse(&batch).expect("a batch"), Bytes::from(batch));
     let infos = with_real_times(&batches, vec![protocol::batch::BatchInfo { header, len: batches.len() }]);
     let (deadline, leader_epoch) = (trio.now.at + 10_000, trio.view.leader_epoch);
-    let request = ForeignAppend { id: RequestId(1), deadline, leader_epoch, from: 0, batches, infos };
+    let request = ForeignAppend { id: RequestId(1), deadline, leader_epoch, from: 0, batches, infos, salvaged_in: 0 };
     trio.with(1, |p, now, out| p.append_foreign(request, now, out));
     trio.settle();
     for id in [1, 2, 3] {

@@ -18,7 +18,7 @@ fn stamped(records: usize, base: u64, epoch: u32) -> Vec<u8> {
 /// What is left of `bytes` for a log that ends at `end` in epoch 2. It is asserted to be what the log accepts.
 fn continued(bytes: impl Into<Bytes>, end: u64) -> Run {
     let mut run = Run::check(bytes.into(), end);
-    run.continue_from(Tip { end, epoch: Some(2), is_empty: false }, LeaderEpoch(LINK_EPOCH_GAP));
+    run.continue_from(Tip { end, epoch: Some(2), is_empty: false, salvaged_in: 0 }, LeaderEpoch(LINK_EPOCH_GAP));
     let check = |batch: Result<Bytes, _>| batch::check(&batch.unwrap(), &Limits::default(), Origin::Cluster).unwrap();
     assert_eq!(batch::batches(&run.bytes).map(check).collect::<Vec<_>>(), run.infos);
     run

@@ -1,8 +1,7 @@
 //! What the planner reports about two logs, against both kinds of source.
 
 use broker_engine::mailbox::message::{Sequence, StoredBatch};
-use bytes::Bytes;
-use protocol::batch::{self, Header};
+use protocol::batch;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::links::PeerKind;
 use protocol::rpc::pb::cuts::v1::PartitionEnd;
@@ -66,127 +65,53 @@ fn the_divergence_is_found_exactly_and_nothing_is_appended_after_it() {
     }
 }
 
-/// A log that has the first 3 batches of a salvaged source, with these transactions open. The batches of a `hole` follow there.
-fn before_a_hole(open: &[(i64, u64)], hole: &[Bytes]) -> World {
-    let mut theirs = log(&[(1, 3)]);
-    let ours = LocalLog { open: open.iter().copied().collect(), ..theirs.copy() };
-    hole.iter().for_each(|batch| theirs.write(batch, 1));
-    theirs.write(&template(1, 10), 3);
-    theirs.leader.epoch = 2;
-    linked(PeerKind::Seawall, ours, theirs)
-}
-
-/// A batch in a hole: the marker of a producer, or else an empty one.
-fn in_hole(producer: Option<i64>, is_last: bool) -> Bytes {
-    let (mut bytes, sequence) = (batch::gap(0, 1, 0), if is_last { Header::END_OF_HOLE } else { -1 });
-    if producer.is_some() {
-        bytes = template(1, 10).to_vec();
-        batch::set_transactional(&mut bytes, true);
-    }
-    batch::set_producer(&mut bytes, producer.unwrap_or(-1), -1, sequence);
-    bytes.into()
+fn assert_stays_diverged(world: &mut World) {
+    world.run_until(DOUBT_MS, |world| world.status(0).state == CopyState::Diverged);
+    world.run(3 * RECHECK_MS);
+    let status = world.status(0);
+    assert_eq!((status.state, status.is_fork_unknown, world.copied_bytes()), (CopyState::Diverged, true, 0));
 }
 
 #[test]
-fn a_transaction_whose_marker_a_salvage_may_have_lost_stops_the_copy_before_the_end_of_the_hole() {
-    for (last, first) in [(None, 1), (Some(8), 2)] {
-        let hole = [in_hole(Some(7), false), in_hole(last, true)];
-        let mut world = before_a_hole(&[(7, 0), (8, 1), (9, 2)], &hole);
-        world.run_until(DOUBT_MS, |world| world.status(0).state == CopyState::Diverged);
-        for _ in 0..3 * RECHECK_MS {
-            assert_eq!((world.status(0).state, world.status(0).diverges_at), (CopyState::Diverged, Some(first)));
-            world.run(1);
+fn logs_with_other_holes_have_diverged_although_their_epochs_and_samples_are_equal() {
+    for (here, there) in [(0, 2), (2, 0), (2, 3)] {
+        for (ahead, copies) in [(0, false), (0, true), (3, true)] {
+            let ours = LocalLog { salvaged_in: here, ..log(&[(1, 5)]).copy() };
+            let mut theirs = log(&[(1, 5), (3, ahead)]);
+            theirs.salvaged_in = there;
+            let mut world = linked(PeerKind::Seawall, ours, theirs);
+            world.origin.copies = copies;
+            world.assign();
+            assert_stays_diverged(&mut world);
         }
-        assert_eq!(world.local(0).end, 4);
     }
 }
 
 #[test]
-fn a_hole_is_passed_if_it_ends_all_open_transactions_and_so_is_any_other_gap() {
-    let cases = [
-        (vec![], vec![in_hole(None, true)]),
-        (vec![(7, 0), (8, 1)], vec![in_hole(Some(7), false), in_hole(Some(8), true)]),
-        (vec![(7, 0)], vec![in_hole(None, false)]),
-    ];
-    for (open, hole) in cases {
-        before_a_hole(&open, &hole).run_until(DOUBT_MS, |world| world.is_in_sync(0));
+fn a_log_without_records_to_compare_is_not_taken_for_one_with_other_holes() {
+    for (here, there) in [(2, 0), (0, 2)] {
+        let (mut ours, mut theirs) = (log(&[(1, 0)]), log(&[(1, 5), (2, 0)]));
+        ours.write(&batch::gap(0, 5, 1).into(), 1);
+        (ours.salvaged_in, theirs.salvaged_in) = (here, there);
+        let mut world = linked(PeerKind::Seawall, ours.copy(), theirs);
+        if here == 0 {
+            // It has lost nothing, so it only must not go on.
+            assert_eq!(verdict(&mut world), (CopyState::Agrees, None));
+            world.source(0).write(&template(1, 10), 1);
+        }
+        assert_stays_diverged(&mut world);
     }
 }
 
 #[test]
-fn a_transaction_that_was_copied_in_the_same_leader_epoch_passes_a_hole_also_after_an_interruption() {
-    for is_elected in [false, true] {
-        let mut theirs = log(&[(1, 3)]);
-        theirs.write(&in_hole(None, true), 1);
-        (theirs.leader.epoch, theirs.uncommitted) = (2, 1);
-        let mut world = linked(PeerKind::Seawall, LocalLog::default(), theirs);
-        world.run_until(DOUBT_MS, |world| world.is_in_sync(0));
-        world.local(0).open.insert(7, 1);
-        world.reconnect();
-        let source = world.source(0);
-        (source.leader.epoch, source.uncommitted) = (2 + u32::from(is_elected), 0);
-        world.run_until(DOUBT_MS, |world| world.is_in_sync(0) || world.status(0).state == CopyState::Diverged);
-        assert_eq!(world.status(0).diverges_at, is_elected.then_some(1));
-    }
-}
-
-/// A mirror whose 5 batches have a record of producer 7 at offset 2, in an open transaction. The source has this batch there, and ends
-/// its epoch 1 at offset 7. The batches of `next` follow in epoch 2.
-fn behind_an_election(at_2: &Bytes, next: &[Bytes]) -> World {
-    let (mut ours, mut theirs, plain) = (log(&[(1, 2)]), log(&[(1, 2)]), template(1, 10));
-    ours.write(&in_transaction(7), 1);
-    ours.write(&plain, 2);
-    theirs.write(at_2, 1);
-    theirs.write(&plain, 4);
-    theirs.leader.epoch = 2;
-    next.iter().for_each(|batch| theirs.write(batch, 1));
-    linked(PeerKind::Seawall, LocalLog { open: [(7, 2)].into(), ..ours.copy() }, theirs)
-}
-
-fn in_transaction(producer: i64) -> Bytes {
-    let mut bytes = template(1, 10).to_vec();
-    batch::set_transactional(&mut bytes, false);
-    batch::set_producer(&mut bytes, producer, 0, 0);
-    bytes.into()
-}
-
-#[test]
-fn a_transaction_in_a_hole_whose_marker_was_beyond_the_salvaged_end_gets_no_later_marker_and_a_resync_removes_it() {
-    let next = [in_transaction(7), in_hole(Some(7), false)];
-    // The producer's next transaction may have no record here. After a second salvage, the source names only that one.
-    for (from, salvaged_in) in [(0, 2), (1, 2), (0, 3)] {
-        let mut world = behind_an_election(&in_hole(None, true), &next[from..]);
-        let source = world.source(0);
-        (source.leader.epoch, source.salvaged_in) = (salvaged_in, salvaged_in);
-        source.write(&template(1, 10), 1);
-        world.run_until(DOUBT_MS, |world| world.status(0).state == CopyState::Diverged);
-        world.run(3 * RECHECK_MS);
-        let end = world.local(0).end;
-        assert_eq!((world.status(0).diverges_at, end), (Some(2), 7), "from {from}, salvaged in {salvaged_in}");
-
-        *world.local(0) = log(&[(1, 2)]).copy();
-        world.local(0).led.leader_epoch.0 += 1;
-        world.assign();
-        world.run_until(DOUBT_MS, |world| world.is_in_sync(0));
-        let copied = world.local(0).sample(2);
-        assert!(matches!(copied, Done::Sampled { ours: Some(ours), .. } if ours.header.record_count == 0));
-    }
-}
-
-#[test]
-fn an_open_transaction_passes_an_election_unless_a_salvage_has_followed_its_epoch() {
-    for salvaged_in in [0, 1] {
-        let mut world = behind_an_election(&in_transaction(7), &[in_hole(Some(7), false)]);
-        world.source(0).salvaged_in = salvaged_in;
-        world.run_until(DOUBT_MS, |world| world.is_in_sync(0));
-    }
-}
-
-#[test]
-fn no_batch_of_kafka_counts_as_the_end_of_a_hole() {
-    let mut world = before_a_hole(&[(7, 0)], &[in_hole(None, true)]);
-    world.origin.kind = PeerKind::Kafka;
-    world.assign();
+fn an_empty_log_takes_the_holes_of_its_source_and_goes_on_after_an_election() {
+    let mut theirs = log(&[(1, 5), (2, 5)]);
+    theirs.salvaged_in = 2;
+    let mut world = linked(PeerKind::Seawall, LocalLog::default(), theirs);
+    world.run_until(DOUBT_MS, |world| world.is_in_sync(0));
+    assert_eq!(world.local(0).salvaged_in, 2);
+    world.source(0).leader.epoch = 3;
+    world.source(0).write(&template(1, 10), 3);
     world.run_until(DOUBT_MS, |world| world.is_in_sync(0));
 }
 

@@ -7,7 +7,6 @@ use protocol::batch::{self, BatchBuilder, Compression, Header, Limits, Sample};
 use protocol::ids::LeaderEpoch;
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::links::PeerKind;
-use std::collections::BTreeMap;
 
 use crate::planner::{Answer, Append, Done, Leader, Led, Outcome, Shape, Wanted};
 
@@ -88,7 +87,13 @@ impl SourceLog {
 
     /// A mirror that has copied everything.
     pub(super) fn copy(&self) -> LocalLog {
-        LocalLog { end: self.end, batches: self.batches.clone(), epochs: self.epochs.clone(), ..LocalLog::default() }
+        LocalLog {
+            end: self.end,
+            batches: self.batches.clone(),
+            epochs: self.epochs.clone(),
+            salvaged_in: self.salvaged_in,
+            ..LocalLog::default()
+        }
     }
 
     /// Kafka's `endOffsetFor`. Its table begins at the log start, and has the leader's epoch even without a record.
@@ -162,8 +167,7 @@ pub(super) struct LocalLog {
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) epochs: EpochTable,
-    /// The test has to keep it current.
-    pub(super) open: BTreeMap<i64, u64>,
+    pub(super) salvaged_in: u32,
     pub(super) bytes: usize,
     /// Its appends are never committed.
     pub(super) is_stuck: bool,
@@ -179,7 +183,7 @@ impl Default for LocalLog {
             start: 0,
             end: 0,
             epochs: EpochTable::new(),
-            open: BTreeMap::new(),
+            salvaged_in: 0,
             bytes: 0,
             is_stuck: false,
         }
@@ -188,8 +192,8 @@ impl Default for LocalLog {
 
 impl LocalLog {
     pub(super) fn shape(&self) -> Shape {
-        let (epochs, open) = (self.epochs.clone(), self.open.clone());
-        Shape { leader_epoch: self.led.leader_epoch, start: self.start, end: self.end, epochs, open }
+        let (epochs, salvaged_in) = (self.epochs.clone(), self.salvaged_in);
+        Shape { leader_epoch: self.led.leader_epoch, start: self.start, end: self.end, epochs, salvaged_in }
     }
 
     pub(super) fn sample(&self, offset: u64) -> Done {
@@ -203,6 +207,8 @@ impl LocalLog {
     /// Appends, and asserts that these are the very batches that come next at the source.
     pub(super) fn append(&mut self, append: &Append, source: &SourceLog) {
         assert_eq!((append.from, append.leader_epoch), (self.end, self.led.leader_epoch));
+        assert!(self.start == self.end || self.salvaged_in == source.salvaged_in, "the logs have other holes");
+        self.salvaged_in = append.salvaged_in;
         let headers: Vec<Header> =
             batch::batches(&append.batches).map(|batch| Header::parse(&batch.unwrap()).unwrap()).collect();
         assert_eq!(headers, append.infos.iter().map(|info| info.header).collect::<Vec<_>>());

@@ -281,6 +281,17 @@ fn a_follower_that_has_missed_a_salvage_sets_its_whole_log_aside() {
 }
 
 #[test]
+fn a_follower_sets_its_log_aside_if_its_leader_has_copied_a_log_with_other_holes_after_an_unclean_election() {
+    let copied = log::Basis { end: 0, epoch: 0, edition: 5, salvaged_in: 2 };
+    let mut rig = Rig::over(RecoveredLog { basis: copied, ..Rig::log(&[(0, 30, 1)]) }, 0);
+    let mut elected = compacted(PartitionView { leader_epoch: LeaderEpoch(5), ..view() });
+    (elected.unclean.epoch, elected.foreign.log.own_from) = (Some(LeaderEpoch(5)), LeaderEpoch(5));
+    rig.assign(elected);
+    let answer = answer_after_salvage(rig, 15, log::Basis::default());
+    assert!(matches!(answer, ToFollower::CopyAnew { sets_aside: true, .. }), "{answer:?}");
+}
+
+#[test]
 fn a_follower_is_told_to_keep_its_log_only_if_it_has_missed_both_an_edition_and_an_unclean_election() {
     for (edition, unclean_epoch) in [(5, 5), (0, 1)] {
         let answer = answer_after_salvage(

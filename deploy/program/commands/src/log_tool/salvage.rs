@@ -79,7 +79,7 @@ fn print(found: &Salvage) {
     for (what, ranges) in [
         ("LOST", &found.lost),
         ("LEFT OUT, since their transaction may have been aborted; if it was not, it lacks them", &found.undecided),
-        ("NOT ABORTED by a marker, so a mirror that has them without their own stops", &found.unmarked),
+        ("NOT ABORTED by a marker, which matters only to a mirror that runs release 0.3", &found.unmarked),
         ("OPEN, and aborted unless a coordinator still knows of their commit", &found.open),
         ("checked batch by batch, but not by their segment's hash", &found.unconfirmed),
     ] {
@@ -104,6 +104,7 @@ fn print(found: &Salvage) {
         println!("the end of the log is damaged or unfinished: later records may be LOST too");
     }
     if found.may_have_holes {
+        println!("a link stops copying this partition until its mirror is resynced, which sets the mirror's log aside");
         println!("a mirror that runs release 0.3 or earlier may show ABORTED records as committed");
         println!("if the topic has transactions, upgrade its mirrors before the election");
     }

@@ -77,12 +77,12 @@ impl Process {
                 // The planner ignores the responses that still arrive.
                 Effect::Disconnect(_) => {}
                 Effect::Shape { id, at } => {
-                    let shape = |LogShape { leader_epoch, start, end, epochs, open, .. }| Shape {
+                    let shape = |LogShape { leader_epoch, start, end, epochs, salvaged_in, .. }| Shape {
                         leader_epoch,
                         start,
                         end,
                         epochs,
-                        open,
+                        salvaged_in,
                     };
                     let done = self.core.log_shape(at).map(shape).map_or_else(refused, Done::Shape);
                     self.links.copying.done(id, done, moment.at);
@@ -98,11 +98,11 @@ impl Process {
                     let id = self.enter_append(Asker::Copy(id), at);
                     self.core.inherit(at, Inheritance { id, leader_epoch, start, batches }, moment);
                 }
-                Effect::Append(Append { id, at, leader_epoch, from, batches, infos, .. }) => {
+                Effect::Append(Append { id, at, leader_epoch, from, batches, infos, salvaged_in, .. }) => {
                     let (id, deadline) = (self.enter_append(Asker::Copy(id), at), moment.at + APPEND_MS);
                     self.core.append_foreign(
                         at,
-                        ForeignAppend { id, deadline, leader_epoch, from, batches, infos },
+                        ForeignAppend { id, deadline, leader_epoch, from, batches, infos, salvaged_in },
                         moment,
                     );
                 }
@@ -196,7 +196,9 @@ impl Process {
             let replica = self.core.partition(wanted.at)?.replica();
             Some((wanted.at, replica.batches_for_mirror(LeaderEpoch(wanted.leader_epoch), wanted.offset)?))
         });
-        let fetched = Fetched { partitions, deleted: deleted.collect(), ..Default::default() };
+        let holes_of = |at| Some((at, self.core.partition(at)?.replica().basis().salvaged_in));
+        let salvaged_in = partitions.keys().copied().filter_map(holes_of).collect();
+        let fetched = Fetched { partitions, salvaged_in, deleted: deleted.collect(), ..Default::default() };
         self.links.respond(from, Ok(LinkResponse::Copy(Done::Fetched(fetched))));
     }
 
