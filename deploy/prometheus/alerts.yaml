@@ -48,7 +48,7 @@ groups:
       - alert: SeawallUnhealthy
         expr: >-
           max by (kind) (seawall_controller_health_findings{job="seawall", severity=~"broken|weak"}
-          or seawall_controller_health_findings{job="seawall", kind=~"unclean-election|last-write-lost|compacted-values-lost|backup-window-damaged"}) > 0
+          or seawall_controller_health_findings{job="seawall", kind=~"unclean-election|last-write-lost|compacted-values-lost|backup-window-damaged|backup-superseded"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:

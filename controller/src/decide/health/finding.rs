@@ -179,7 +179,13 @@ mod tests {
     #[test]
     fn notes_about_lost_records_fire_an_alert() {
         let rules = include_str!("../../../../deploy/prometheus/alerts.yaml");
-        for kind in [Kind::UncleanElection, Kind::LastWriteLost, Kind::CompactedValuesLost, Kind::BackupWindowDamaged] {
+        for kind in [
+            Kind::UncleanElection,
+            Kind::LastWriteLost,
+            Kind::CompactedValuesLost,
+            Kind::BackupWindowDamaged,
+            Kind::BackupSuperseded,
+        ] {
             assert!(rules.contains(kind.name()), "{kind:?}");
         }
     }

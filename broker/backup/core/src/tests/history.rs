@@ -13,7 +13,6 @@ use protocol::metadata::record::{
     PartitionsCreated, PartitionsRewound, RaisedEpoch, RewoundPartition, TopicCreated, TopicDeleted, TopicLinked,
     TopicPurged,
 };
-use protocol::metadata::topics::Partition;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
@@ -196,9 +195,8 @@ fn every_archivist_names_the_cut_with_the_records_that_a_recovery_has_lost_for_a
             world.fold(Fact::TopicPurged(TopicPurged { topic: at(0).topic }));
             world.logs.0.clear();
         } else {
-            let state = world.image.topics.partition(at(0)).unwrap().clone();
-            world.image.topics.set_partition(at(0), Partition { leader_epoch: LeaderEpoch(RECOVERY_GAP), ..state });
-            world.log(0).leader_epoch = RECOVERY_GAP;
+            // The leader epoch jumps as it does in a recovery.
+            (0..RECOVERY_GAP).for_each(|_| world.elect(0, false));
             world.log(0).epochs.truncate(30);
         }
         let mut running = world.recover();
