@@ -6,9 +6,8 @@ use super::error::DevError;
 use super::layout::{HOST, bootstrap};
 use super::process::{self, ProcessState, Signal};
 use super::state::State;
-use super::tls;
+use super::{ports, tls};
 use crate::limits;
-use std::net::TcpListener;
 use std::time::Instant;
 
 /// Its output, in the cluster's folder.
@@ -18,7 +17,7 @@ pub(super) const LOG: &str = "console.log";
 pub(super) fn start(cluster: &Cluster) -> Result<String, DevError> {
     let (state, log) = (cluster.state()?, cluster.root().join(LOG));
     stop(&state)?;
-    let port = if TcpListener::bind((HOST, state.spec.port_base)).is_ok() { state.spec.port_base } else { 0 };
+    let port = if ports::probe(HOST, state.spec.port_base).is_ok() { state.spec.port_base } else { 0 };
     let mut options =
         vec![format!("--listen={HOST}:{port}"), format!("--bootstrap={}", bootstrap(&state.nodes).join(","))];
     if state.spec.tls {

@@ -6,7 +6,7 @@ mod console;
 pub(crate) mod discovery;
 mod error;
 pub mod layout;
-mod ports;
+pub(crate) mod ports;
 pub mod process;
 pub mod regions;
 pub mod secure;

@@ -5,14 +5,25 @@ use super::error::DevError;
 use super::layout::{self, Node};
 use super::state::State;
 use std::io;
-use std::net::{Ipv6Addr, TcpListener};
+use std::net::IpAddr;
 use std::path::Path;
+use tokio::net::TcpSocket;
+
+/// Fails if a program listens on this port. The socket itself does not listen, so it is in nobody's way: a process that another thread
+/// is starting keeps a copy of it for a moment.
+pub(crate) fn probe(host: &str, port: u16) -> io::Result<TcpSocket> {
+    let host: IpAddr = host.parse().map_err(io::Error::other)?;
+    let socket = if host.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((host, port).into())?;
+    Ok(socket)
+}
 
 /// Fails if another program uses a port of the nodes. Those in a network of their own cannot be checked from here.
 pub(super) fn check(nodes: &[Node]) -> Result<(), DevError> {
     for node in nodes.iter().filter(|node| node.host.is_none()) {
         for port in node.ports() {
-            TcpListener::bind((layout::HOST, port)).map_err(|error| DevError::PortTaken(port, node.name, error))?;
+            probe(layout::HOST, port).map_err(|error| DevError::PortTaken(port, node.name, error))?;
         }
     }
     Ok(())
@@ -53,8 +64,7 @@ pub(super) fn without_taken(root: &Path, nodes: Vec<Node>) -> Result<Vec<Node>, 
 /// Whether no other program would answer on this port of `localhost`. It may listen on the IPv6 address alone, which many clients try first.
 fn is_free(port: u16) -> bool {
     let in_use = |error: io::Error| error.kind() == io::ErrorKind::AddrInUse;
-    TcpListener::bind((layout::HOST, port)).is_ok()
-        && !TcpListener::bind((Ipv6Addr::LOCALHOST, port)).is_err_and(in_use)
+    probe(layout::HOST, port).is_ok() && !probe("::1", port).is_err_and(in_use)
 }
 
 #[cfg(test)]
@@ -62,6 +72,7 @@ mod tests {
     use super::*;
     use crate::dev::layout::{NodeName, Setting, Spec};
     use crate::limits;
+    use std::net::TcpListener;
     use uuid::Uuid;
 
     /// The state of a cluster of two brokers in `root`.
@@ -79,6 +90,15 @@ mod tests {
         let listener = TcpListener::bind((layout::HOST, 0)).expect("there is a free port");
         let port = listener.local_addr().expect("it is bound").port();
         (listener, port)
+    }
+
+    #[test]
+    fn a_probe_finds_a_listener_and_leaves_the_port_free_even_while_it_is_open() {
+        let inherited = probe(layout::HOST, 0).expect("there is a free port");
+        let port = inherited.local_addr().expect("it is bound").port();
+        assert!(is_free(port));
+        let _node = TcpListener::bind((layout::HOST, port)).expect("the probe is not in its way");
+        assert!(!is_free(port));
     }
 
     #[test]

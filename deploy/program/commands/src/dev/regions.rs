@@ -11,13 +11,13 @@ use super::layout::{HOST, Node, NodeName, Role, Spec};
 use super::process::{self, ProcessId, ProcessState, Signal};
 use super::state::State;
 use super::wan::{Conditions, Wan};
-use super::{secure, tls};
+use super::{ports, secure, tls};
 use crate::limits;
 use protocol::metadata::cluster::ClusterImage;
 use protocol::metadata::record::METADATA_VERSION_MAX;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use uuid::Uuid;
@@ -174,7 +174,7 @@ impl Regions {
         }
         for broker in self.brokers()? {
             let port = proxy_port(&broker);
-            TcpListener::bind((HOST, port)).map_err(|error| DevError::PortTaken(port, broker.name, error))?;
+            ports::probe(HOST, port).map_err(|error| DevError::PortTaken(port, broker.name, error))?;
         }
         self.remove(APPLIED)?;
         let root = self.root().to_string_lossy();

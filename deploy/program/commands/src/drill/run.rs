@@ -9,6 +9,7 @@ use super::shape::Shape;
 use super::testbed::Testbed;
 use crate::config::ENV_PREFIX;
 use crate::dev::layout::HOST;
+use crate::dev::ports;
 use crate::limits::{DRILL_CLUSTER_PORTS, DRILL_COMMAND_TIMEOUT, DRILL_PORTS, DRILL_WRITE_INTERVAL};
 use crate::role::failed;
 use ::drill::{Event, Recording, Subject};
@@ -137,7 +138,7 @@ fn reserve_ports() -> Result<(TcpListener, u16), Failure> {
     let reserve = |first: u16| {
         let reservation = TcpListener::bind((HOST, first)).ok()?;
         (first + 1..first + DRILL_CLUSTER_PORTS)
-            .all(|port| TcpListener::bind((HOST, port)).is_ok())
+            .all(|port| ports::probe(HOST, port).is_ok())
             .then_some((reservation, first))
     };
     let (start, end) = (DRILL_PORTS.start, DRILL_PORTS.end);
