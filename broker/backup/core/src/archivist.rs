@@ -11,7 +11,7 @@
 //!   * It does the same if the store has lost the cut before, so a store that goes back to an older state leaves no gap.
 //!   * A round begins after the cut before is written, unless the store is away (`backlog`). A cut is encoded once, however often it has to be sent.
 //!   * It writes nothing without its broker's lease, so a disconnected archivist leaves the history to its successor.
-//!   * After a recovery of the controllers, it leaves the history to a cluster that is still writing it (`recovery`).
+//!   * After `quorum recover`, it leaves the history to a cluster that is still writing it (`recovery`).
 
 mod anchors;
 mod backlog;

@@ -54,7 +54,7 @@ pub const RELOAD_MS_MAX: Millis = 30_000;
 /// Every broker is told all its keeps this often, ms, in case one has not reached a replica.
 pub const ALL_KEEPS_MS: Millis = 60_000;
 
-/// After a recovery of the controllers, the next cut of the earlier incarnation has to be overdue by this long, ms, before the archivist
+/// After `quorum recover`, the next cut of the earlier incarnation has to be overdue by this long, ms, before the archivist
 /// writes its own. That covers [`CUT_WAIT_MS`] and the default interval, so by default it holds whatever the clocks show.
 pub const RECOVERY_QUIET_MS: Millis = 10_000;
 /// It halts once so many of these waits have ended with a newer cut. A fenced archivist can only finish the one that it was writing.

@@ -3,7 +3,9 @@
 //! A recovered clone has the same metadata as a cluster that has lost its newest data. Only the store tells them apart: the original of
 //! a clone keeps writing cuts. No time in a cut can make it halt, because a wrong clock must not stop the backup of a genuine recovery.
 //!
-//! Invariants: it continues such a cut only after no other has followed it for longer than a round takes. If that cut has records
+//! A failover does not wait. The side that it gives up may well be running, and the operator has chosen this one over it.
+//!
+//! Invariants: after `quorum recover`, it continues such a cut only once the next one is overdue. If that cut has records
 //! which the recovered cluster lacks, every archivist says so for [`SUPERSEDED_MS`].
 
 use archive::stored_offset;
@@ -35,6 +37,9 @@ impl Archivist {
 
     /// Whether it may continue this cut of an earlier incarnation now. If not, it halts, or loads the history again later.
     pub(super) fn has_outwaited(&mut self, head: &pb::Cut, now: Now) -> bool {
+        if self.image.cluster.began_with_failover() {
+            return true;
+        }
         // The next cut is due at once if this one is older than the interval.
         let due_in_ms = self.image.backup_settings().interval_ms.saturating_sub(now.wall.saturating_sub(head.time_ms));
         let first = Watch { cut: head.number, until: now.mono + due_in_ms + RECOVERY_QUIET_MS, advances: 0 };
@@ -52,8 +57,8 @@ impl Archivist {
         self.wake_at = Some(watch.until);
         if watch.advances >= RECOVERY_LOOKS_MAX {
             self.halt(format!(
-                "another cluster has kept writing cuts, up to cut {}, since the controllers of this one were recovered or \
-                 failed over: this one may be a clone of it",
+                "another cluster has kept writing cuts, up to cut {}, since the controllers of this one were recovered: this one \
+                 may be a clone of it; if the other is shut down for good, stop and start the backup here to continue its cuts",
                 head.number
             ));
         }

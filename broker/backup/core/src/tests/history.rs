@@ -13,6 +13,7 @@ use protocol::metadata::record::{
     PartitionsCreated, PartitionsRewound, RaisedEpoch, RewoundPartition, TopicCreated, TopicDeleted, TopicLinked,
     TopicPurged,
 };
+use protocol::metadata::recovery::next_incarnation;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
@@ -153,11 +154,12 @@ fn a_clone_stops_and_says_why_and_a_take_over_uploads_its_own_records() {
 fn a_clone_whose_controllers_were_recovered_halts_without_a_cut_while_the_original_writes_them() {
     let (mut original, mut running) = begun();
     let mut clone = World { next_term_id: 200, ..original.clone() };
-    clone.image.cluster.incarnation += 1 << 40;
+    clone.image.cluster.incarnation = next_incarnation(1, 7);
     let mut recovered = clone.appoint();
     for _ in 0..u64::from(RECOVERY_LOOKS_MAX) * (1 + RECOVERY_QUIET_MS / INTERVAL_MS) {
         assert_eq!(recovered.archivist.report(clone.now).rpo_ms, None);
         original.produce(0, 5);
+        clone.produce(0, 5);
         original.round(&mut running);
         clone.round(&mut recovered);
     }
@@ -165,6 +167,27 @@ fn a_clone_whose_controllers_were_recovered_halts_without_a_cut_while_the_origin
     assert_eq!(original.problems(&running), NONE);
     clone.run(&mut recovered, 600_000);
     original.assert_backed_up();
+
+    // The original is shut down, and the operator starts the backup again.
+    let last = original.newest_cut();
+    let mut again = clone.appoint();
+    clone.run(&mut again, RECOVERY_QUIET_MS);
+    assert!(clone.newest_cut() > last);
+    clone.assert_backed_up();
+}
+
+#[test]
+fn the_side_that_a_failover_has_chosen_goes_on_at_once_and_the_one_that_it_has_given_up_halts() {
+    let (mut given_up, mut running) = begun();
+    let mut chosen = World { next_term_id: 200, ..given_up.clone() };
+    chosen.image.cluster.incarnation = 1_500_000_000;
+    assert!(chosen.image.cluster.began_with_failover());
+    chosen.produce(0, 5);
+    let successor = chosen.appoint();
+    assert_eq!((chosen.newest_cut(), chosen.problems(&successor).len()), (2, 0));
+    given_up.round(&mut running);
+    assert!(given_up.halted(&running).contains("was written by another cluster"));
+    chosen.assert_backed_up();
 }
 
 #[test]
@@ -174,7 +197,7 @@ fn a_recovered_cluster_goes_on_after_a_late_cut_of_its_former_archivist_whatever
     former.now.wall = 1 << 40;
     let mut frozen = former.begin_term(false);
     former.run_until(&mut frozen, 0, is_write);
-    (world.next_term_id, world.image.cluster.incarnation) = (200, 1 << 40);
+    (world.next_term_id, world.image.cluster.incarnation) = (200, next_incarnation(1, 7));
     let mut running = world.appoint();
     former.run_until(&mut frozen, 0, |_| false);
     world.produce(0, 5);

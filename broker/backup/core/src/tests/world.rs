@@ -12,6 +12,7 @@ use protocol::metadata::backup::{Anchor, Backup, Term};
 use protocol::metadata::draft::Fold;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::*;
+use protocol::metadata::recovery::next_incarnation;
 use protocol::rpc::backup::history_id_bytes;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::archive::v1 as pb;
@@ -264,7 +265,7 @@ impl World {
 
     /// Begins a later incarnation and a term, and waits until that has written its first cut, unless the history goes on meanwhile.
     pub(super) fn recover(&mut self) -> Running {
-        self.image.cluster.incarnation += 1 << 40;
+        self.image.cluster.incarnation = next_incarnation(self.image.cluster.incarnation, 7);
         let mut running = self.begin_term(false);
         self.run(&mut running, INTERVAL_MS + crate::limits::RECOVERY_QUIET_MS);
         running
