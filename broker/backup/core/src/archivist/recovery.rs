@@ -15,8 +15,8 @@ use protocol::rpc::pb::admin::v1::BackupProblem;
 use protocol::rpc::pb::archive::v1 as pb;
 
 use super::status::problem;
-use super::{Archivist, Now};
-use crate::limits::{RECOVERY_LOOKS_MAX, RECOVERY_QUIET_MS, SUPERSEDED_MS};
+use super::{Archivist, Now, Step};
+use crate::limits::{FIRST_CUT_MS, RECOVERY_LOOKS_MAX, RECOVERY_QUIET_MS, SUPERSEDED_MS};
 
 /// The kind of the problem that an earlier cut has records which a recovery has lost.
 const SUPERSEDED: &str = "backup-superseded";
@@ -65,9 +65,18 @@ impl Archivist {
         false
     }
 
-    /// Whether it is waiting to see if the cluster from before a recovery still writes cuts.
-    pub(super) fn is_watching(&self, now: Millis) -> bool {
-        self.watch.is_some_and(|watch| now < watch.until)
+    /// There is no RPO during the wait, because the newest cut may be another cluster's. A long interval can make that an hour.
+    pub(super) fn waiting_problem(&self, now: Millis) -> Option<BackupProblem> {
+        let is_waiting = matches!(self.step, Step::Loading) && !self.has_written && self.status.store_trouble.is_none();
+        let watch = self.watch.filter(|_| is_waiting && now.saturating_sub(self.status.began_at) >= FIRST_CUT_MS)?;
+        let message = format!(
+            "the backup has had no cut since the controllers were recovered: it waits another {} s to see whether another \
+             cluster continues cut {}",
+            watch.until.saturating_sub(now).div_ceil(1_000),
+            watch.cut
+        );
+        let cure = "wait; the backup goes on if no further cut comes, and halts if they keep coming";
+        Some(problem("backup-behind", false, message, cure))
     }
 
     /// After a cut of an earlier incarnation was loaded. The next cut drops the partitions that the metadata lacks.

@@ -93,7 +93,7 @@ impl Age {
 
 #[derive(Debug, Default)]
 pub(super) struct Status {
-    began_at: Millis,
+    pub(super) began_at: Millis,
     /// What the next cut says. Its number is 0 if there is none.
     pub(super) newest_complete: CutLabel,
     /// Of that cut, if it has this cluster's records.
@@ -332,7 +332,7 @@ impl Archivist {
         if let Some(halted) = self.halted() {
             return vec![halted];
         }
-        let no_recent_cut = self.damage_problem().or_else(|| self.behind(now));
+        let no_recent_cut = self.damage_problem().or_else(|| self.waiting_problem(now)).or_else(|| self.behind(now));
         let unusable = self.store_problem(now).or_else(|| self.check_problem(now));
         let mending = self.mending_problem().filter(|_| !self.status.is_repairing());
         [unusable, no_recent_cut, mending, self.seal_problem(now)]
@@ -444,10 +444,6 @@ impl Archivist {
             status.progress_at.is_some_and(|at| now.saturating_sub(at) < BEHIND_MS.saturating_add(interval_ms));
         let lag = status.figures.lag_records;
         let (why, cure) = match (&self.work.state.head().inexact, &status.obstacle) {
-            _ if self.is_watching(now) => (
-                "the cluster from before the recovery of the controllers may still be writing cuts".to_owned(),
-                "wait; the backup goes on if no further cut comes, and halts if they keep coming",
-            ),
             _ if matches!(self.step, Step::Loading | Step::Writing(_)) && self.is_store_slow(now) => {
                 ("the store takes no cuts".to_owned(), "check the store")
             }

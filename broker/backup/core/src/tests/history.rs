@@ -17,7 +17,7 @@ use protocol::metadata::recovery::next_incarnation;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
-use crate::limits::{RECOVERY_LOOKS_MAX, RECOVERY_QUIET_MS, SUPERSEDED_MS};
+use crate::limits::{FIRST_CUT_MS, RECOVERY_LOOKS_MAX, RECOVERY_QUIET_MS, SUPERSEDED_MS};
 use crate::{Done, Job, StoreJob, Tuning};
 
 const NONE: [&str; 0] = [];
@@ -206,6 +206,21 @@ fn a_recovered_cluster_goes_on_after_a_late_cut_of_its_former_archivist_whatever
     world.run(&mut running, INTERVAL_MS + RECOVERY_QUIET_MS);
     assert_eq!((world.newest_cut(), world.problems(&running).len()), (3, 0));
     world.assert_backed_up();
+}
+
+#[test]
+fn a_recovered_cluster_with_a_long_interval_says_why_it_has_no_cut_and_no_rpo() {
+    let (mut world, _) = begun();
+    world.configure(ConfigResource::Cluster, "backup.interval.ms", "600000");
+    world.image.cluster.incarnation = next_incarnation(1, 7);
+    let mut running = world.appoint();
+    world.run(&mut running, FIRST_CUT_MS);
+    assert_eq!(world.problems(&running), ["backup-behind"]);
+    let report = running.archivist.report(world.now);
+    assert_eq!(report.rpo_ms, None);
+    assert!(report.problems[0].message.contains("waits another 590 s"), "{report:?}");
+    world.run(&mut running, 590_000);
+    assert_eq!((world.newest_cut(), world.problems(&running).len()), (2, 0));
 }
 
 #[test]
