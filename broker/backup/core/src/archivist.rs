@@ -61,6 +61,7 @@ use checks::{Checks, Depth};
 pub use erasure::ERASURE_LATE;
 use maps::Maps;
 use orders::Peer;
+pub use recovery::SUPERSEDED;
 use recovery::Watch;
 use reported::Reported;
 use reviews::Cause;

@@ -33,7 +33,7 @@ mod seal;
 mod tests;
 mod upload;
 
-pub use archivist::{Archivist, ERASURE_LATE, HALTED, MENDING, Now, PIN_DAMAGED, UNREAD, WINDOW_DAMAGED};
+pub use archivist::{Archivist, ERASURE_LATE, HALTED, MENDING, Now, PIN_DAMAGED, SUPERSEDED, UNREAD, WINDOW_DAMAGED};
 pub use catalog::catalog;
 pub use jobs::{Done, Job, JobId, Loaded, StoreDone, StoreJob, run_store_job};
 pub use leader::{Leader, Logs, Throttle, Tuning};

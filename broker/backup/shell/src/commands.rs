@@ -255,6 +255,7 @@ impl Backups {
                     backup::ERASURE_LATE,
                     backup::MENDING,
                     backup::PIN_DAMAGED,
+                    backup::SUPERSEDED,
                     backup::UNREAD,
                     backup::WINDOW_DAMAGED,
                 ];
