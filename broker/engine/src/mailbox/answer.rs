@@ -88,7 +88,7 @@ pub struct Batches {
     pub is_watched: bool,
     /// The largest timestamp in each header is known to be that of its records.
     pub has_right_times: bool,
-    /// See [`log::Basis::salvaged_in`]. 0 if there are no batches.
+    /// See [`log::Basis::salvaged_in`]. An answer without batches may have 0 instead.
     pub salvaged_in: u32,
 }
 

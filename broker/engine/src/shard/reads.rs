@@ -81,8 +81,9 @@ impl Shard {
         let outcome = outcome.and_then(|LimitedRead { batches, withheld }| {
             // A batch that may not exceed the room is left for the next fetch.
             let withheld = if room.may_be_exceeded() { withheld } else { 0 };
-            let partition = if batches.is_empty() { None } else { self.core.partition(at) };
-            let has_right_times = partition.is_some_and(|it| it.has_right_times(query.offset, &batches));
+            let partition = self.core.partition(at);
+            let has_right_times =
+                !batches.is_empty() && partition.is_some_and(|it| it.has_right_times(query.offset, &batches));
             let salvaged_in = partition.map_or(0, |it| it.replica().basis().salvaged_in);
             let batches = self.core.with_aborted(at, &query, batches, now)?;
             Ok(Batches { withheld, is_watched, has_right_times, salvaged_in, ..batches })

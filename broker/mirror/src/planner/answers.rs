@@ -18,6 +18,8 @@ use super::search::{Compared, Fork, Verdict};
 use super::stream::Stream;
 use crate::limits::{BACKOFF_MS_MAX, DOUBT_MS, SOURCE_THROTTLE_MS_MAX};
 
+const OTHER_HOLES: &str = "a salvage or a restore may have left different holes in the two logs";
+
 /// The response in which the answer for a partition has come.
 #[derive(Debug, Clone, Copy)]
 struct Response {
@@ -130,8 +132,9 @@ impl LinkCopy {
         status.peer_high_watermark = high_watermark.max(floor).or(status.peer_high_watermark);
         status.peer_log_start = log_start.or(status.peer_log_start);
         let epoch = partition.leader.map(|leader| leader.epoch);
+        // Without batches, 0 can also mean that the source has not read the partition.
         if let (Outcome::Records(records), Phase::Comparing(search)) = (&outcome, &mut partition.phase)
-            && !records.is_empty()
+            && (!records.is_empty() || response.salvaged_in > 0)
         {
             search.source_salvaged_in = Some(response.salvaged_in);
         }
@@ -249,11 +252,12 @@ impl LinkCopy {
             // The epochs had agreed.
             _ => true,
         });
-        self.stop(at, state, "", jobs, now);
+        self.stop(at, state, if fork == Some(Fork::OtherHoles) { OTHER_HOLES } else { "" }, jobs, now);
         if let Some(partition) = self.partitions.get_mut(&at) {
             partition.status.peer_leader_epoch = partition.leader.map(|leader| leader.epoch);
             partition.status.diverges_at = fork.map(|fork| if let Fork::At(offset) = fork { offset } else { 0 });
-            (partition.status.is_fork_unknown, partition.failures) = (fork == Some(Fork::Unknown), 0);
+            (partition.status.is_fork_unknown, partition.failures) =
+                (matches!(fork, Some(Fork::Unknown | Fork::OtherHoles)), 0);
             partition.status.is_fork_hidden = is_hidden;
             partition.diverging_since = partition.diverging_since.filter(|_| fork.is_some());
         }
@@ -381,7 +385,7 @@ impl LinkCopy {
             Stop::Invalid(why) => (CopyState::Failed, format!("the source's log cannot be copied {why}")),
             // The logs differ, although no sample could show it.
             Stop::Straddles | Stop::OtherHoles => {
-                let fork = Fork::Unknown;
+                let fork = if matches!(stop, Stop::OtherHoles) { Fork::OtherHoles } else { Fork::Unknown };
                 let leader_epoch = partition.leader.map(|leader| leader.epoch);
                 partition.compared = Some(Compared { leader_epoch, upto: stream.tip.end, difference: Some(fork) });
                 return self.conclude(at, CopyState::Diverged, Some(fork), jobs, now);

@@ -167,7 +167,7 @@ pub struct Fetched {
     pub partitions: BTreeMap<TopicPartition, Answer>,
     /// The partitions in which the source vouches for the largest timestamps in these batches' headers.
     pub with_right_times: BTreeSet<TopicPartition>,
-    /// For the logs that may have holes, the leader epoch since which they do. It comes with any records.
+    /// For the logs that may have holes, the leader epoch since which they do. An answer without records may lack it.
     pub salvaged_in: BTreeMap<TopicPartition, u32>,
     /// The batches below the wanted offsets that may still be retried, in order. Kafka does not tell.
     pub deleted: BTreeMap<TopicPartition, Vec<StoredBatch>>,

@@ -6,7 +6,7 @@
 //! A source also accepts an epoch that it has forgotten with its records. So at or below its log start, a divergence counts only if the
 //! source has named the epoch before it. Otherwise it is [`Fork::Unknown`].
 //!
-//! So is that of logs with different [holes](Shape::salvaged_in), whatever their epochs and samples say. A hole can be anywhere, and can
+//! Logs with different [holes](Shape::salvaged_in) have diverged, whatever their epochs and samples say. A hole can be anywhere, and can
 //! have changed the outcome of a transaction that began before it.
 
 use broker_engine::mailbox::message::StoredBatch;
@@ -43,7 +43,7 @@ pub(super) struct Search {
     contents: Option<Contents>,
     earlier: Option<Compared>,
     tail: Tail,
-    /// Known once the source has sent a batch.
+    /// Known once the source has sent a batch, or a number other than 0.
     pub(super) source_salvaged_in: Option<u32>,
     /// The logs agree, and the source is asked where its own ends.
     pub(super) asks_for_end: bool,
@@ -65,6 +65,8 @@ pub(super) enum Fork {
     At(u64),
     /// No record here is known to be the source's.
     Unknown,
+    /// The logs may have different holes, so the place is unknown too.
+    OtherHoles,
 }
 
 /// What is known of the offsets from which on only the epochs differ. Kafka's compaction can remove the first batches of an epoch. The
@@ -198,6 +200,7 @@ impl Search {
 
     fn compare_contents(&mut self, shared: Range<u64>) -> Verdict {
         let jumps = match self.earlier {
+            _ if self.has_other_holes() => Vec::new(),
             Some(earlier) if (earlier.leader_epoch, earlier.upto) == (Some(self.leader_epoch), self.offset) => {
                 return self.verdict(earlier.difference);
             }
@@ -249,16 +252,19 @@ impl Search {
         )
     }
 
+    fn has_other_holes(&self) -> bool {
+        self.log.start < self.log.end && self.source_salvaged_in.is_some_and(|theirs| theirs != self.log.salvaged_in)
+    }
+
     fn sample(&mut self, step: impl FnOnce(&mut Contents)) -> Verdict {
+        let has_other_holes = self.has_other_holes();
         let contents = self.contents.as_mut().expect("samples are asked for only once the epochs are compared");
         step(contents);
-        let has_other_holes = self.log.start < self.log.end
-            && self.source_salvaged_in.is_some_and(|theirs| theirs != self.log.salvaged_in);
         if let Some(offset) = contents.next_offset().filter(|_| !has_other_holes) {
             return if contents.has_ours() { Verdict::AskAgain } else { Verdict::Sample(offset) };
         }
         let difference =
-            if has_other_holes { Some(Fork::Unknown) } else { contents.difference(&self.log.epochs).map(Fork::At) };
+            if has_other_holes { Some(Fork::OtherHoles) } else { contents.difference(&self.log.epochs).map(Fork::At) };
         self.earlier = Some(Compared { leader_epoch: Some(self.leader_epoch), upto: self.offset, difference });
         self.verdict(difference)
     }
@@ -287,6 +293,7 @@ impl Search {
             Fork::Unknown => {
                 self.earlier.is_some_and(|earlier| earlier.difference.is_some()) || self.named_end > self.offset
             }
+            Fork::OtherHoles => true,
         }
     }
 

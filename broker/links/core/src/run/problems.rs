@@ -72,6 +72,9 @@ impl Faults {
                 match log.state {
                     CopyState::Diverged => match log.copy.diverges_at.filter(|_| !log.copy.is_fork_unknown) {
                         Some(from) => note(0, &|| format!("{} has diverged from the source at offset {from}", name())),
+                        None if !log.copy.detail.is_empty() => {
+                            note(0, &|| format!("{} has diverged from the source: {}", name(), log.copy.detail));
+                        }
                         None => note(0, &|| format!("{} has diverged from the source at an unknown offset", name())),
                     },
                     CopyState::Missing => match shared.surplus(at) {

@@ -174,6 +174,16 @@ fn a_second_rewind_of_a_log_adds_to_the_count_and_a_repeated_order_does_not() {
 }
 
 #[test]
+fn a_divergence_at_an_unknown_offset_is_reported_with_its_cause() {
+    let mut world = World::linked(&super::world::terms());
+    world.fork_cause = Some("other holes");
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().entries.truncate(2);
+    world.run(30_000);
+    let problems = format!("{:?}", world.describe(1).problems);
+    assert!(problems.contains("has diverged from the source: other holes"), "{problems}");
+}
+
+#[test]
 fn a_resync_shows_consumers_a_newer_epoch_or_warns_that_there_is_none() {
     for (has_new_epoch, is_hidden) in [(true, false), (false, false), (true, true)] {
         let mut world = World::linked(&super::world::terms());

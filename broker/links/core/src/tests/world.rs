@@ -85,6 +85,8 @@ pub(super) struct World {
     pub(super) unproven: BTreeSet<TopicPartition>,
     /// Logs that differ do so within one leader epoch.
     pub(super) hides_forks: bool,
+    /// Why all logs that have diverged did so at an unknown offset.
+    pub(super) fork_cause: Option<&'static str>,
     /// A site's coordinator crashes instead of the effect with this number.
     pub(super) crash: Option<(usize, usize)>,
     /// The transactions that were committed, with their site and time.
@@ -121,6 +123,7 @@ impl World {
             notices_overtaking: true,
             unproven: BTreeSet::new(),
             hides_forks: false,
+            fork_cause: None,
             crash: None,
             committed: Vec::new(),
             has_had_two_writers: false,
@@ -345,7 +348,8 @@ impl World {
             let ours = self.sites[site].logs.entry(at).or_default();
             let first = ours.start.max(theirs.start);
             let differs_at = (first..ours.end()).find(|offset| ours.get(*offset) != theirs.get(*offset));
-            let is_fork_unknown = differs_at == Some(first) && first > ours.start;
+            let cause = differs_at.and(self.fork_cause);
+            let is_fork_unknown = cause.is_some() || (differs_at == Some(first) && first > ours.start);
             let diverges_at = if is_fork_unknown { Some(0) } else { differs_at };
             let found = match diverges_at {
                 Some(_) => CopyState::Diverged,
@@ -363,6 +367,7 @@ impl World {
                 diverges_at,
                 is_fork_unknown,
                 is_fork_hidden: self.hides_forks,
+                detail: cause.unwrap_or_default().to_owned(),
                 is_unproven: self.unproven.contains(&at),
                 peer_leader_epoch,
                 ..PartitionSurvey::default()

@@ -70,6 +70,7 @@ fn assert_stays_diverged(world: &mut World) {
     world.run(3 * RECHECK_MS);
     let status = world.status(0);
     assert_eq!((status.state, status.is_fork_unknown, world.copied_bytes()), (CopyState::Diverged, true, 0));
+    assert!(status.detail.contains("different holes"), "{}", status.detail);
 }
 
 #[test]
@@ -88,19 +89,23 @@ fn logs_with_other_holes_have_diverged_although_their_epochs_and_samples_are_equ
 }
 
 #[test]
-fn a_log_without_records_to_compare_is_not_taken_for_one_with_other_holes() {
+fn other_holes_are_found_in_a_log_that_has_no_records_to_compare() {
     for (here, there) in [(2, 0), (0, 2)] {
         let (mut ours, mut theirs) = (log(&[(1, 0)]), log(&[(1, 5), (2, 0)]));
         ours.write(&batch::gap(0, 5, 1).into(), 1);
         (ours.salvaged_in, theirs.salvaged_in) = (here, there);
-        let mut world = linked(PeerKind::Seawall, ours.copy(), theirs);
-        if here == 0 {
-            // It has lost nothing, so it only must not go on.
-            assert_eq!(verdict(&mut world), (CopyState::Agrees, None));
-            world.source(0).write(&template(1, 10), 1);
-        }
-        assert_stays_diverged(&mut world);
+        assert_stays_diverged(&mut linked(PeerKind::Seawall, ours.copy(), theirs));
     }
+}
+
+#[test]
+fn batches_from_a_log_with_other_holes_are_not_appended_although_the_comparison_has_agreed() {
+    let theirs = log(&[(1, 5)]);
+    let mut world = linked(PeerKind::Seawall, theirs.copy(), theirs);
+    assert_eq!(verdict(&mut world), (CopyState::Agrees, None));
+    world.source(0).salvaged_in = 2;
+    world.source(0).write(&template(1, 10), 1);
+    assert_stays_diverged(&mut world);
 }
 
 #[test]
