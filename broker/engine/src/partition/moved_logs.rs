@@ -23,7 +23,7 @@ use broker_replica::RoleName;
 pub struct History {
     pub epochs: Vec<EpochStart>,
     pub high_watermark: u64,
-    /// None if all its records are deleted, or the leader's release does not tell.
+    /// Its end is 0 if all its records are deleted. None if the log then has no holes either, or the leader's release does not tell.
     pub basis: Option<Basis>,
 }
 
@@ -40,7 +40,9 @@ impl Partition {
     pub(crate) fn history(&self, leader_epoch: LeaderEpoch) -> Option<History> {
         let leads = self.replica.role() == RoleName::Leader(leader_epoch);
         let high_watermark = self.replica.wire_state().high_watermark.filter(|_| leads)?;
-        let basis = Some(self.replica.basis()).filter(|basis| basis.end > self.log.start_offset());
+        let basis = self.replica.basis();
+        let end = if basis.end > self.log.start_offset() { basis.end } else { 0 };
+        let basis = (end > 0 || basis.salvaged_in > 0).then_some(Basis { end, ..basis });
         Some(History { epochs: self.log.epochs().history_below(high_watermark), high_watermark, basis })
     }
 }
@@ -93,7 +95,10 @@ impl MovedLog {
         };
         let (whole, epochs, end) = (self.offsets.clone(), &history.epochs, history.high_watermark);
         let is_of_edition = |ours: Basis| {
-            history.basis.is_none_or(|theirs| theirs.edition <= ours.edition || theirs.end <= self.offsets.start)
+            // Nothing says how far the holes reach that a mirror has copied.
+            let is_unaffected =
+                |theirs: Basis| theirs.end <= self.offsets.start && theirs.salvaged_in == ours.salvaged_in;
+            history.basis.is_none_or(|theirs| theirs.edition <= ours.edition || is_unaffected(theirs))
         };
         match (!self.is_damaged).then(|| Log::open(data.storage().clone(), &self.path, LogConfig::default())) {
             Some(Ok((log, _))) if is_comparable(log.provenance()) && is_of_edition(log.basis()) => {

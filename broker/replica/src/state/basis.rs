@@ -54,7 +54,7 @@ impl OwnLog {
         if is_restoring {
             self.basis.salvaged_in = self.basis.salvaged_in.max(salvaged_in);
         } else if self.start == self.end && salvaged_in != self.basis.salvaged_in {
-            self.basis = Basis { edition: epoch.0, salvaged_in, ..self.basis };
+            self.basis = Basis { edition: epoch.0, salvaged_in, ..Basis::default() };
         }
     }
 

@@ -73,6 +73,9 @@ fn a_mirror_takes_the_holes_of_its_source_only_while_it_is_empty_and_a_restore_a
         }
         assert_eq!([1, 2, 3].map(|id| trio.with(id, |p, _, _| p.log.basis().salvaged_in)), [expected; 3]);
         assert_eq!(trio.with(1, |p, _, _| p.replica().log_shape()).expect("it leads").salvaged_in, expected);
+        let epoch = trio.view.leader_epoch;
+        let history = trio.with(1, |p, _, _| p.history(epoch)).expect("it knows its high watermark");
+        assert_eq!(history.basis.unwrap_or_default().salvaged_in, expected);
     }
 }
 

@@ -162,11 +162,12 @@ fn a_moved_replica_stays_reported_only_if_its_leader_never_had_the_record() {
 #[test]
 fn a_moved_replica_that_has_missed_a_salvage_stays_reported_although_its_epochs_agree() {
     use crate::partition::moved_logs::{History, list};
-    for (edition, expected) in [(2, Some(Kind::Uncompared)), (0, None)] {
+    // The basis of a mirror that has copied a salvaged log ends at 0.
+    for (end, edition, expected) in [(5, 2, Some(Kind::Uncompared)), (0, 2, Some(Kind::Uncompared)), (5, 0, None)] {
         let mut core = core(&MemStorage::new());
         find(&mut core, at(10, 1));
         take(&mut core, recovered_image(None));
-        let basis = Some(log::Basis { end: 5, epoch: 1, edition, salvaged_in: edition });
+        let basis = Some(log::Basis { end, epoch: 1, edition, salvaged_in: edition });
         let history = History { epochs: vec![log::EpochStart { epoch: 1, start: 0 }], high_watermark: 5, basis };
         list(&core.data).expect("lists")[0].compare(&core.data, &core.image, &history).expect("a sound disk");
         assert_eq!(noticed(&core).pop().map(|(kind, _)| kind), expected);
