@@ -29,7 +29,7 @@ use crate::limits::{
 use crate::notes::Notes;
 use crate::pin::explain;
 use crate::share::{Led, Share};
-use crate::source::{Source, extents, reload};
+use crate::source::{Source, goal, reload};
 use crate::target::{Append, Shape, Target};
 
 /// Is told of all records that cannot be read, whether or not the restore skips them.
@@ -104,7 +104,7 @@ impl Pass<'_> {
             None => Arc::new(reload(&archive, &share.restore, &share.topics).await?),
         };
         self.notes.with(self.restore, |notes| notes.chosen = Some(chosen.clone()));
-        let goal = Goal { extents: extents(&chosen, &chosen.state), ..Goal::default() };
+        let goal = goal(&archive, &chosen).await?;
         self.enter_all(&goal, share).await?;
         for source in self.lanes.keys().copied().collect::<Vec<_>>() {
             self.recall(source).await;

@@ -53,7 +53,7 @@ pub async fn load_goal(source: &Source, restore: &Restore, topics: &BTreeSet<Top
 }
 
 pub(crate) async fn goal(archive: &Archive, chosen: &Chosen) -> Result<Goal, ApiError> {
-    // What was uploaded after the cut counts only in the sizes and prefixes of later rows.
+    // What was uploaded after the cut counts only in the sizes, prefixes and salvages of later rows.
     let later =
         if chosen.through > chosen.state.head().number { &archive.load(chosen.through).await? } else { &chosen.state };
     let copies =
@@ -64,7 +64,7 @@ pub(crate) async fn goal(archive: &Archive, chosen: &Chosen) -> Result<Goal, Api
 }
 
 /// The records that a cut wants, with sizes by the rows of `later`.
-pub(crate) fn extents(chosen: &Chosen, later: &State) -> BTreeMap<TopicPartition, Extent> {
+fn extents(chosen: &Chosen, later: &State) -> BTreeMap<TopicPartition, Extent> {
     let extent = |(at, span): (&TopicPartition, &Range<u64>)| {
         let (start, end) = (span.start, span.end.max(span.start));
         let epoch = chosen.state.row(*at).map_or(0, |row| {
@@ -72,7 +72,9 @@ pub(crate) fn extents(chosen: &Chosen, later: &State) -> BTreeMap<TopicPartition
             row.end.as_ref().and_then(|end| end.epoch).max(stored).unwrap_or(0).max(row.leader_epoch)
         });
         let copy = later.row(*at).or_else(|| chosen.state.row(*at)).and_then(|row| row.copy.as_ref());
-        let may_have_holes = copy.is_some_and(|copy| copy.salvaged_in > 0);
+        // The records can come from the logs of both cuts.
+        let rows = [chosen.state.row(*at), later.row(*at)];
+        let may_have_holes = rows.into_iter().filter_map(|row| row?.copy.as_ref()).any(|copy| copy.salvaged_in > 0);
         let bytes = copy.filter(|_| start < end).map_or(0, |copy| {
             let bytes = copy.sealed_bytes.saturating_add(copy.tail_bytes);
             let whole = Extent {

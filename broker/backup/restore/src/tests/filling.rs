@@ -250,6 +250,22 @@ fn a_log_counts_as_salvaged_if_the_restore_leaves_a_hole_or_its_source_may_have_
 }
 
 #[test]
+fn a_log_is_restored_as_one_with_holes_if_any_of_its_records_were_uploaded_after_a_salvage() {
+    // Cut 2 is complete only with the uploads of cut 3.
+    for (cut, has_holes) in [(1, false), (2, true), (3, true)] {
+        let (mut world, salvaged, sound) = (rounds(1), partition(1, 0), partition(1, 1));
+        world.scribe.produce(salvaged, 10);
+        world.scribe.cut(false);
+        world.scribe.row(salvaged).copy.as_mut().unwrap().salvaged_in = 3;
+        world.round();
+        world.restore(&RestoreBackupRequest { moment: Some(Moment::Cut(cut)), ..whole() }).unwrap();
+        assert!(world.fill());
+        let logs = world.logs.0.lock();
+        assert_eq!((logs.salvaged_in[&salvaged] > 0, logs.salvaged_in[&sound]), (has_holes, 0), "cut {cut}");
+    }
+}
+
+#[test]
 fn a_hole_is_limited_in_length_and_ends_within_the_cut() {
     let too_far = 10 + HOLE_OFFSETS_MAX;
     assert_eq!(lane_with_a_hole(too_far, 9).skip(9, too_far).unwrap_err().code, ErrorCode::BackupDamaged);

@@ -254,6 +254,8 @@ pub(crate) struct LogsState {
     /// Appends are taken, and never committed.
     pub(crate) is_frozen: bool,
     pub(crate) appends: usize,
+    /// What the last append to each log has named.
+    pub(crate) salvaged_in: BTreeMap<TopicPartition, u32>,
     /// This append is taken, and then fails.
     pub(crate) failing: Option<usize>,
 }
@@ -312,6 +314,7 @@ impl Target for Logs {
     fn append(&self, append: Append) -> BoxFuture<'static, Result<u64, ApiError>> {
         let mut state = self.0.lock();
         state.appends += 1;
+        state.salvaged_in.insert(append.at, append.salvaged_in);
         if state.is_frozen {
             return pending().boxed();
         }
