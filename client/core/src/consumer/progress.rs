@@ -106,6 +106,8 @@ pub(super) struct OffsetToCommit {
 pub(super) struct Progress {
     owned: BTreeMap<Key, Owned>,
     in_progress: Option<RecordInProgress>,
+    /// A seek in its partition has followed the record in progress.
+    is_before_seek: bool,
     /// The group's task wants to be woken when the record in progress has been processed.
     wakeup_requested: bool,
     /// The record in progress is being committed. Its partition is not released meanwhile.
@@ -178,6 +180,7 @@ impl Progress {
         let Some(owned) = self.owned.get_mut(key) else { return };
         self.seeks += 1;
         owned.open_seek = Some(self.seeks);
+        self.is_before_seek |= self.in_progress.as_ref().is_some_and(|(partition, _)| partition == key);
         if owned.rewind.take().is_some() || owned.first.is_none() || !positions.is_stopped(key) {
             (owned.first, owned.is_sought) = (None, true);
             owned.forget_offer();
@@ -202,7 +205,9 @@ impl Progress {
     /// A partition whose last commit has begun, and whose seek the group may not know of.
     pub(super) fn uncommitted_seek(&self, positions: &Positions) -> Option<Key> {
         let is_uncommitted = |key: &Key, owned: &Owned| {
-            let is_at_committed = owned.committed.is_some() && owned.committed == positions.position(key);
+            let covers_seek =
+                |done: OffsetToCommit| done.seek.is_some() && owned.committed == Some(done.reached.offset);
+            let is_at_committed = self.processed(key, owned, positions).is_some_and(covers_seek);
             owned.is_sealed && owned.open_seek.is_some() && !is_at_committed
         };
         self.owned.iter().find(|(key, owned)| is_uncommitted(key, owned)).map(|(key, _)| key.clone())
@@ -272,7 +277,7 @@ impl Progress {
             owned.input.held |= !self.in_transaction;
             (self.is_marked, self.removal.is_recent) = (true, false);
         }
-        (self.in_progress, self.is_committing) = (record, false);
+        (self.in_progress, self.is_committing, self.is_before_seek) = (record, false, false);
         std::mem::take(&mut self.wakeup_requested)
     }
 
@@ -294,19 +299,25 @@ impl Progress {
     /// The offsets of processed records that are not committed yet.
     pub(super) fn uncommitted(&self, positions: &Positions) -> Vec<OffsetToCommit> {
         let done = |(key, owned): (&Key, &Owned)| {
-            let mut reached = positions.reached(key).filter(|_| owned.rewind.is_none())?;
-            if let Some((_, offset)) = self.unprocessed().filter(|(partition, _)| partition == key) {
-                reached.offset = reached.offset.min(*offset);
-            }
-            let is_new = owned.committed != Some(reached.offset);
-            is_new.then(|| OffsetToCommit {
-                key: key.clone(),
-                topic_id: owned.topic_id,
-                reached,
-                seek: owned.open_seek,
-            })
+            self.processed(key, owned, positions).filter(|done| owned.committed != Some(done.reached.offset))
         };
         self.owned.iter().filter_map(done).collect()
+    }
+
+    /// What a commit of this partition would say now. It never goes past the record in progress, even after a seek.
+    fn processed(&self, key: &Key, owned: &Owned, positions: &Positions) -> Option<OffsetToCommit> {
+        let mut reached = positions.reached(key).filter(|_| owned.rewind.is_none())?;
+        let mut seek = owned.open_seek;
+        if let Some((_, offset)) =
+            self.unprocessed().filter(|(partition, offset)| partition == key && *offset < reached.offset)
+        {
+            reached.offset = *offset;
+            if self.is_before_seek {
+                // The epoch is that of the seek's target. The next owner would refuse the older batches before it.
+                (seek, reached.epoch) = (None, None);
+            }
+        }
+        Some(OffsetToCommit { key: key.clone(), topic_id: owned.topic_id, reached, seek })
     }
 
     /// A partition that a commit would leave out because its offset is still being looked up, although it has a seek or input to commit.
@@ -651,6 +662,34 @@ mod tests {
         progress.committed(&later);
         positions.resume(key(0), Reached { offset: 4, epoch: None });
         assert_eq!(progress.uncommitted_seek(&positions), None, "the records since can only be repeated");
+    }
+
+    #[test]
+    fn a_commit_that_stops_at_a_record_from_before_a_seek_does_not_cover_it() {
+        let (mut progress, mut positions) = holding();
+        progress.begin(key(0), Uuid::nil(), Some(3));
+        progress.seek(&key(0), &positions);
+        positions.resume(key(0), Reached { offset: 50, epoch: Some(7) });
+        let done = progress.uncommitted(&positions);
+        assert_eq!(done[0].reached, Reached { offset: 5, epoch: None });
+        progress.committed(&done);
+        progress.seal(&[key(0)]);
+        assert_eq!(progress.uncommitted_seek(&positions), Some(key(0)));
+    }
+
+    #[test]
+    fn a_record_in_progress_from_after_a_seek_does_not_hold_it_back() {
+        // The group is at offset 5 already.
+        for target in [5, 50] {
+            let (mut progress, mut positions) = holding();
+            progress.seek(&key(0), &positions);
+            positions.resume(key(0), Reached { offset: target + 1, epoch: None });
+            progress.delivered(Some((key(0), target)));
+            let done = progress.uncommitted(&positions);
+            progress.committed(&done);
+            progress.seal(&[key(0)]);
+            assert_eq!(progress.uncommitted_seek(&positions), None);
+        }
     }
 
     #[test]
