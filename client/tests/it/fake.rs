@@ -62,6 +62,8 @@ pub(crate) struct Partition {
     pub(crate) refuses: Option<ErrorCode>,
     /// So many lookups of offsets are refused, with an error that allows a retry.
     pub(crate) refused_lookups: usize,
+    /// Lookups of offsets are refused for good.
+    pub(crate) forbids_lookups: bool,
     /// A batch that is written just before the end is next looked up.
     pub(crate) written_before_end: Option<Vec<u8>>,
     /// What its leaders know of idempotent producers.
@@ -501,6 +503,9 @@ impl data::data_server::Data for Node {
             }
             match world.led(self.id, &asked.topic_id, asked.partition, asked.leader_epoch) {
                 Err(error) => listed.error = Some(error.into()),
+                Ok(state) if state.forbids_lookups => {
+                    listed.error = Some(ApiError::new(ErrorCode::NotAuthorized, "lookups are forbidden").into());
+                }
                 Ok(state) if state.refused_lookups > 0 => {
                     state.refused_lookups -= 1;
                     listed.error = Some(ApiError::new(ErrorCode::OffsetNotAvailable, "scripted").into());

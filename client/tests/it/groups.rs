@@ -377,3 +377,61 @@ async fn a_handover_that_cannot_commit_a_seek_is_reported_by_the_next_read_or_by
         assert_eq!(error.code(), Some(ErrorCode::OffsetNotAvailable), "{error}");
     }
 }
+
+async fn next_error(consumer: &mut Consumer) -> Error {
+    tokio::time::timeout(Duration::from_secs(10), consumer.recv()).await.expect("an error in time").unwrap_err()
+}
+
+fn assert_lost_seek(error: &Error, cause: &str) {
+    assert_eq!(error.code(), Some(ErrorCode::OffsetNotAvailable), "{error}");
+    assert!(error.to_string().contains("no seek in t/0") && error.to_string().contains(cause), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seek_that_is_lost_with_the_membership_is_reported_by_the_next_read() {
+    for is_handed_over in [false, true] {
+        let fake = Fake::start(1).await;
+        let mut first = seeking_back(&fake, instance(&fake, "b"), usize::MAX).await;
+        let _second = if is_handed_over { Some(member(instance(&fake, "a")).await) } else { None };
+        eventually(|| first.seek("t", 0, Start::Earliest) != is_handed_over).await;
+        with_group(&fake, |group| group.members.retain(|_, member| member.instance != "b"));
+        assert_lost_seek(&next_error(&mut first).await, "removed from the group");
+        assert!(!matches!(first.try_recv(), Some(Err(_))), "it is reported once");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn close_reports_a_seek_whose_lookup_is_refused_for_good() {
+    for (has_read, cause) in [(false, "lookups are forbidden"), (true, "its offset was not found")] {
+        let fake = Fake::start(1).await;
+        let mut consumer = seeking_back(&fake, config(&fake), usize::MAX).await;
+        fake.with("t", 0, |p| p.forbids_lookups = true);
+        if has_read {
+            assert_eq!(next_error(&mut consumer).await.code(), Some(ErrorCode::NotAuthorized));
+        }
+        assert_lost_seek(&consumer.close().await.unwrap_err(), cause);
+        assert_eq!(members(&fake), 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handover_reports_a_seek_whose_lookup_is_refused_for_good() {
+    let fake = Fake::start(1).await;
+    let mut first = seeking_back(&fake, instance(&fake, "b"), usize::MAX).await;
+    fake.with("t", 0, |p| p.forbids_lookups = true);
+    let mut second = member(instance(&fake, "a")).await;
+    assert_eq!(next(&mut second).await.offset, 25);
+    assert_lost_seek(&next_error(&mut first).await, "lookups are forbidden");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forward_seek_is_reported_as_lost_if_the_record_before_it_takes_too_long() {
+    let fake = Fake::start(1).await;
+    fill(&fake, 1, 100);
+    let mut hanging = member(config(&fake).set("max.poll.interval.ms", "300").unwrap()).await;
+    assert_eq!(next(&mut hanging).await.offset, 0);
+    assert!(hanging.seek("t", 0, Start::Offset(50)));
+    eventually(|| members(&fake) == 0).await;
+    assert_lost_seek(&next_error(&mut hanging).await, "an earlier record");
+    assert_eq!(next(&mut hanging).await.offset, 0, "the record was never processed");
+}

@@ -62,7 +62,7 @@ impl State {
         if self.group.progress.begin_read(&mut self.positions) {
             self.group.request_rewind();
         }
-        if let Some(error) = self.group.lost_seek.take() {
+        if let Some(error) = self.group.take_lost_seeks() {
             self.group.delivered(None);
             return (Some(Err(error)), false);
         }

@@ -4,7 +4,7 @@
 mod late_offsets;
 mod task;
 
-use super::fetcher::ConsumerInner;
+use super::fetcher::{ConsumerInner, State};
 use super::membership::{AssignedPartition, Heartbeat};
 use super::positions::{Key, Reached};
 use super::progress::{Awaited, OffsetToCommit, Progress};
@@ -78,8 +78,8 @@ pub(super) struct GroupState {
     leaving: Arc<tokio::sync::Mutex<Option<MemberTask>>>,
     /// The error that ended the membership, until it is returned to the application.
     failure: Option<Error>,
-    /// The error for a seek that a handover may have lost, until it is returned to the application.
-    pub(super) lost_seek: Option<Error>,
+    /// The partitions that were given up with an uncommitted seek, each with the cause, until the application is told.
+    lost_seeks: BTreeMap<Key, String>,
 }
 
 type MemberTask = JoinHandle<Result<(), Error>>;
@@ -105,6 +105,17 @@ impl GroupState {
     /// Takes the error that ended the membership, so that it is reported once.
     pub(super) fn take_failure(&mut self) -> Option<Error> {
         self.failure.take()
+    }
+
+    /// Takes the error that names all lost seeks, so that they are reported once.
+    pub(super) fn take_lost_seeks(&mut self) -> Option<Error> {
+        if self.lost_seeks.is_empty() {
+            return None;
+        }
+        let describe = |(key, cause): (Key, String)| format!("{}/{} ({cause})", key.topic, key.partition);
+        let lost: Vec<String> = std::mem::take(&mut self.lost_seeks).into_iter().map(describe).collect();
+        let text = format!("the next owner may continue as if there had been no seek in {}", lost.join(", "));
+        Some(refused("commit a seek", ApiError::new(ErrorCode::OffsetNotAvailable, text)))
     }
 
     /// Wakes the task, so that it rewinds the input of an aborted transaction.
@@ -353,19 +364,34 @@ impl Group {
     }
 
     /// The automatic commit before these partitions go to other members. Its failure can only repeat records, unless it had a seek to
-    /// commit. Then the application is told, because it may count on reading records again.
-    async fn commit_before_handover(&self, shared: &ConsumerInner, keys: &[Key]) {
+    /// commit. Even a successful one leaves out a seek whose lookup was refused, or that goes past the record in progress.
+    async fn commit_before_handover(&self, shared: &ConsumerInner, keys: &[Key]) -> Result<(), Error> {
         shared.state.lock().group.progress.seal(keys);
-        let Err(error) = self.commit_automatically(shared, Awaited::Sealed).await else { return };
-        let mut state = shared.state.lock();
-        let Some(Key { topic, partition }) = state.group.progress.uncommitted_seek(&state.positions) else { return };
-        let text = format!(
-            "{topic}/{partition} goes to another member, which may continue as if there had been no seek ({error})"
-        );
-        state.group.lost_seek = Some(refused("commit a seek", ApiError::new(ErrorCode::OffsetNotAvailable, text)));
-        let waker = state.waker.take();
-        drop(state);
+        if !shared.config.auto_commit {
+            return Ok(());
+        }
+        let outcome = self.commit_automatically(shared, Awaited::Sealed).await;
+        let waker = self.report_lost_seeks(&mut shared.state.lock(), outcome.as_ref().err());
         waker.into_iter().for_each(Waker::wake);
+        outcome
+    }
+
+    /// Tells the application of the uncommitted seeks in sealed partitions, because it may count on reading records again. `failure`
+    /// is what has prevented their commit, if anything has. Returns the reader to wake once the state is unlocked.
+    fn report_lost_seeks(&self, state: &mut State, failure: Option<&Error>) -> Option<Waker> {
+        let mut waker = None;
+        for key in state.group.progress.take_uncommitted_seeks(&state.positions) {
+            let cause = match state.positions.error(&key).or(failure) {
+                Some(error) => error.to_string(),
+                None if state.positions.position(&key).is_none() => "its offset was not found".to_owned(),
+                None => "an earlier record was not processed yet".to_owned(),
+            };
+            // A consumer that was dropped has only the log.
+            tracing::warn!(target: LOG_TARGET, group = %self.name, topic = %key.topic, partition = key.partition, %cause, "a partition is given up although its seek is not committed");
+            state.group.lost_seeks.insert(key, cause);
+            waker = state.waker.take().or(waker);
+        }
+        waker
     }
 
     /// Fetches the group's committed offsets for these partitions. Topics that the brokers do not know are left out. It retries

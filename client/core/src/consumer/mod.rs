@@ -157,6 +157,7 @@ impl Consumer {
     /// consumer leaves its group, so that other members get its partitions at once. Dropping a consumer does the same in the
     /// background, except that the last record does not count as processed. Both wait for the offset of a seek, as
     /// [`Consumer::commit`] does. Errors: those of that method, and a lost seek that [`Consumer::recv`] has not reported yet.
+    /// A dropped consumer can only log these.
     pub async fn close(self) -> Result<(), Error> {
         let commits = self.begin_commit().is_some() && self.shared.config.auto_commit;
         group::leave(&self.shared).await?;
@@ -164,11 +165,12 @@ impl Consumer {
         if commits && state.group.progress.was_just_removed() {
             return Err(group::removed());
         }
-        state.group.lost_seek.take().map_or(Ok(()), Err)
+        state.group.take_lost_seeks().map_or(Ok(()), Err)
     }
 
     /// Continues an assigned partition at `start`. Returns false if it is not assigned, or is already being handed over
-    /// to another member. With `enable.auto.commit`, a later handover commits the seek first.
+    /// to another member. With `enable.auto.commit`, a later handover commits the seek first, or else [`Consumer::recv`] or
+    /// [`Consumer::close`] fails. A forward seek is committed only once the record in progress counts as processed.
     ///
     /// An aborted transaction rewinds no further than to here. Only if an error had stopped the partition do the uncommitted records
     /// before the seek come again, and the error with them.
@@ -200,7 +202,7 @@ impl Consumer {
     /// Waits for the next record. An error stops its partition until a seek, not the consumer. Errors: [`Error::OffsetOutOfRange`],
     /// [`Error::LogTruncated`], [`Error::StartUnverified`], [`Error::TopicReplaced`], [`Error::Undecodable`] (seek to its `next` to skip
     /// such records), and refusals that no retry can change. The code `OffsetNotAvailable` stops nothing: it says that a partition
-    /// was handed over although its seek could not be committed within `request.timeout.ms`.
+    /// was handed over or lost before an automatic commit covered its seek. The message names the partitions and the causes.
     pub async fn recv(&mut self) -> Result<ConsumerRecord, Error> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }

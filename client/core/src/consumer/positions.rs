@@ -376,6 +376,11 @@ impl Positions {
         self.partitions.get(key).is_some_and(|p| matches!(p.state, State::Stopped) && p.report.is_none())
     }
 
+    /// The error that has stopped a partition, until it is returned.
+    pub(super) fn error(&self, key: &Key) -> Option<&Error> {
+        self.partitions.get(key)?.report.as_ref()
+    }
+
     /// Removes a partition.
     pub fn remove(&mut self, key: &Key) {
         if let Some(gone) = self.partitions.remove(key) {

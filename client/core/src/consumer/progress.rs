@@ -26,7 +26,7 @@ struct Owned {
     first: Option<u64>,
     /// The position comes from a seek that is not committed.
     is_sought: bool,
-    /// The number of the latest seek, until a commit that covers it has succeeded.
+    /// The number of the latest seek, until a commit that covers it has succeeded, or it is reported as lost.
     open_seek: Option<u64>,
     /// The last commit of the partition has begun, and could miss a further seek.
     is_sealed: bool,
@@ -202,15 +202,23 @@ impl Progress {
         self.owned.get(key).is_some_and(|owned| owned.is_sealed)
     }
 
-    /// A partition whose last commit has begun, and whose seek the group may not know of.
-    pub(super) fn uncommitted_seek(&self, positions: &Positions) -> Option<Key> {
+    /// The partitions whose last commit has begun, and whose seek the group may not know of. Each seek is returned once.
+    pub(super) fn take_uncommitted_seeks(&mut self, positions: &Positions) -> Vec<Key> {
         let is_uncommitted = |key: &Key, owned: &Owned| {
             let covers_seek =
                 |done: OffsetToCommit| done.seek.is_some() && owned.committed == Some(done.reached.offset);
-            let is_at_committed = self.processed(key, owned, positions).is_some_and(covers_seek);
-            owned.is_sealed && owned.open_seek.is_some() && !is_at_committed
+            owned.is_sealed
+                && owned.open_seek.is_some()
+                && !self.processed(key, owned, positions).is_some_and(covers_seek)
         };
-        self.owned.iter().find(|(key, owned)| is_uncommitted(key, owned)).map(|(key, _)| key.clone())
+        let keys: Vec<Key> =
+            self.owned.iter().filter(|(key, owned)| is_uncommitted(key, owned)).map(|(key, _)| key.clone()).collect();
+        for key in &keys {
+            if let Some(owned) = self.owned.get_mut(key) {
+                owned.open_seek = None;
+            }
+        }
+        keys
     }
 
     /// The application asks for a record. After an abort it keeps those that it holds. But if some of them come again anyway or may
@@ -326,8 +334,9 @@ impl Progress {
         let is_awaited = |owned: &Owned| awaited == Awaited::All || (awaited == Awaited::Sealed && owned.is_sealed);
         let is_unresolved = |key: &Key, owned: &Owned| {
             let has_input = owned.input.held || owned.input.read;
-            let is_due =
-                if positions.is_stopped(key) { has_input && self.in_transaction } else { has_input || owned.is_sought };
+            // After the last commit has begun, no seek can follow an error, so it makes no difference whether that was read.
+            let is_stopped = positions.is_stopped(key) || (owned.is_sealed && positions.error(key).is_some());
+            let is_due = if is_stopped { has_input && self.in_transaction } else { has_input || owned.is_sought };
             is_due && owned.rewind.is_none() && positions.marks(key).is_some() && positions.position(key).is_none()
         };
         self.owned
@@ -657,11 +666,13 @@ mod tests {
         positions.seek(key(0), crate::Start::Offset(2));
         progress.seal(&[key(0)]);
         progress.committed(&earlier);
-        assert_eq!(progress.uncommitted_seek(&positions), Some(key(0)));
+        assert_eq!(progress.take_uncommitted_seeks(&positions), [key(0)]);
+        assert!(progress.take_uncommitted_seeks(&positions).is_empty(), "it is reported once");
+        progress.seek(&key(0), &positions);
         let later = progress.uncommitted(&positions);
         progress.committed(&later);
         positions.resume(key(0), Reached { offset: 4, epoch: None });
-        assert_eq!(progress.uncommitted_seek(&positions), None, "the records since can only be repeated");
+        assert!(progress.take_uncommitted_seeks(&positions).is_empty(), "the records since can only be repeated");
     }
 
     #[test]
@@ -674,7 +685,7 @@ mod tests {
         assert_eq!(done[0].reached, Reached { offset: 5, epoch: None });
         progress.committed(&done);
         progress.seal(&[key(0)]);
-        assert_eq!(progress.uncommitted_seek(&positions), Some(key(0)));
+        assert_eq!(progress.take_uncommitted_seeks(&positions), [key(0)]);
     }
 
     #[test]
@@ -688,7 +699,7 @@ mod tests {
             let done = progress.uncommitted(&positions);
             progress.committed(&done);
             progress.seal(&[key(0)]);
-            assert_eq!(progress.uncommitted_seek(&positions), None);
+            assert!(progress.take_uncommitted_seeks(&positions).is_empty());
         }
     }
 

@@ -2,7 +2,7 @@
 //! commits the offsets that `progress` reports as processed.
 
 use super::late_offsets::LateOffsets;
-use super::{Group, Joined, LEAVE_EPOCH, LOG_TARGET, StartingPoint, Topics, refused};
+use super::{Group, Joined, LEAVE_EPOCH, LOG_TARGET, StartingPoint, Topics, refused, removed};
 use crate::consumer::fetcher::ConsumerInner;
 use crate::consumer::membership::{Action, AssignedPartition, Membership, Settings};
 use crate::consumer::positions::Key;
@@ -166,8 +166,7 @@ impl Task {
                 (self.heartbeat, self.change, self.rewinding, self.commit) = (None, None, None, None);
                 let keys = self.shared.state.lock().group.progress.keys();
                 self.stop_reading(keys.iter());
-                self.shared.state.lock().group.progress.seal(&keys);
-                let committed = self.group.commit_automatically(&self.shared, Awaited::Sealed).await;
+                let committed = self.group.commit_before_handover(&self.shared, &keys).await;
                 self.group.send_leave(self.group.leave_epoch()).await;
                 self.give_up_partitions();
                 return committed;
@@ -210,7 +209,7 @@ impl Task {
             Action::Lose => {
                 tracing::warn!(target: LOG_TARGET, group = %group.name, "the group has given up on this member, which joins it again");
                 (self.change, self.rewinding, self.releasing) = (None, None, None);
-                self.forget_partitions();
+                self.forget_partitions(&removed());
             }
             Action::Leave => {
                 let limit_ms = shared.config.max_poll_interval_ms;
@@ -219,7 +218,7 @@ impl Task {
                 let keys = shared.state.lock().group.progress.keys();
                 self.stop_reading(keys.iter());
                 let leave = async move {
-                    group.commit_before_handover(&shared, &keys).await;
+                    group.commit_before_handover(&shared, &keys).await.ok();
                     // Others are to get the partitions at once, even if the member has an instance id.
                     group.send_leave(LEAVE_EPOCH).await;
                     Ok::<_, ApiError>(Changed::Left)
@@ -255,7 +254,7 @@ impl Task {
         let (shared, group) = (self.shared.clone(), self.group.clone());
         let keys: Vec<Key> = parts.iter().map(|part| part.key.clone()).collect();
         self.change = Some(Box::pin(async move {
-            group.commit_before_handover(&shared, &keys).await;
+            group.commit_before_handover(&shared, &keys).await.ok();
             Ok::<_, ApiError>(Changed::Released(parts))
         }));
     }
@@ -312,7 +311,7 @@ impl Task {
                 self.membership.taken(begins.into_iter().map(|(part, _)| part).collect());
             }
             Changed::Left => {
-                self.forget_partitions();
+                self.forget_partitions(&removed());
                 self.membership.left();
             }
         }
@@ -369,7 +368,7 @@ impl Task {
     /// Ends the membership with an error. A pending [`join`] returns it; otherwise the application gets it instead of its next
     /// record.
     async fn end(mut self, error: Error) -> Result<(), Error> {
-        self.forget_partitions();
+        self.forget_partitions(&error);
         match self.joining.take() {
             Some((accepted, _)) => drop(accepted.send(Err(error))),
             None => {
@@ -395,11 +394,18 @@ impl Task {
         self.shared.wake.notify_one();
     }
 
-    /// Drops the partitions of a member that was removed, which its next commit reports.
-    fn forget_partitions(&self) {
-        let mut state = self.shared.state.lock();
-        let state = &mut *state;
+    /// Drops the partitions of a member that was removed, which its next commit reports. With automatic commits, its next read reports
+    /// the seeks that are lost with them.
+    fn forget_partitions(&self, cause: &Error) {
+        let mut guard = self.shared.state.lock();
+        let state = &mut *guard;
+        let keys = state.group.progress.keys();
+        state.group.progress.seal(&keys);
+        let waker =
+            if self.shared.config.auto_commit { self.group.report_lost_seeks(state, Some(cause)) } else { None };
         state.group.progress.end_all(&mut state.positions);
+        drop(guard);
+        waker.into_iter().for_each(Waker::wake);
     }
 }
 
