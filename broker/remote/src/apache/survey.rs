@@ -11,7 +11,9 @@ use crate::pool::Pool;
 use bytes::Bytes;
 use kafka::error::KafkaError;
 use kafka::frame::Request;
-use kafka::messages::{DescribeClientQuotasRequest, DescribeConfigsRequest, ListGroupsRequest, MetadataRequest};
+use kafka::messages::{
+    DescribeAclsResponse, DescribeClientQuotasRequest, DescribeConfigsRequest, ListGroupsRequest, MetadataRequest,
+};
 use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::metadata::links::Terms;
@@ -51,7 +53,7 @@ pub(super) struct Survey {
     pub(super) configs: Configs,
     /// All groups, or why some may be missing.
     pub(super) groups: Result<Groups, String>,
-    /// Groups that are no longer listed, and that the login may not describe. Kafka may still have them.
+    /// Groups that are no longer listed, and that Kafka may still have, because the login may describe neither them nor the cluster.
     pub(super) denied_groups: Vec<String>,
     /// The link's groups when they were last all listed.
     known_groups: BTreeSet<String>,
@@ -86,10 +88,7 @@ impl Survey {
             calls::at(pool, &informant, DescribeClientQuotasRequest::default()),
             list_groups(pool, &layout, &informant, &known_groups, wants_groups),
         );
-        let (groups, denied_groups) = match listed {
-            Ok((groups, denied)) => (Ok(groups), denied),
-            Err(why) => (Err(why), Vec::new()),
-        };
+        let (groups, denied_groups) = groups_and_hidden(listed, acls.as_ref().ok());
         let mut probed = of_same_cluster.map(|last| last.probed).unwrap_or_default();
         if purpose == Purpose::Switchover || last.is_some_and(|last| last.terms.groups != terms.groups) {
             probed.again_at = 0;
@@ -174,6 +173,19 @@ pub(super) async fn if_any<R: Request>(pool: &Pool, address: &Endpoint, request:
         tracing::warn!(%error, "Kafka has not answered {}", R::NAME);
         R::Response::default()
     })
+}
+
+/// Kafka lists all groups to a login with Describe on the cluster, which is what listing ACLs needs. For such a login an unlisted group
+/// is gone, even if its lookup is denied because its ACL was deleted too.
+fn groups_and_hidden(
+    listed: Result<(Groups, Vec<String>), String>,
+    acls: Option<&DescribeAclsResponse>,
+) -> (Result<Groups, String>, Vec<String>) {
+    let sees_all = acls.is_some_and(|answer| answer.error_code == KafkaError::None.code());
+    match listed {
+        Ok((groups, denied)) => (Ok(groups), if sees_all { Vec::new() } else { denied }),
+        Err(why) => (Err(why), Vec::new()),
+    }
 }
 
 /// A `known` group that is no longer listed may have lost its coordinator since Metadata was answered. Also returns those of them that

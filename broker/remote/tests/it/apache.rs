@@ -226,12 +226,20 @@ async fn there_is_no_cut_while_a_group_that_has_vanished_lacks_a_coordinator() {
 
 #[tokio::test]
 async fn a_broker_that_has_never_seen_a_group_tells_whether_it_is_hidden_or_gone() {
-    let (mock, remotes) = kafka().await;
-    mock.state.lock().allowed_groups = "shop.g";
-    let unshown_groups = ["shop.billing", "shop.gone", "shop.hidden"].map(str::to_owned).to_vec();
-    let response = sync(&remotes, SyncRequest { unshown_groups, ..request("mirroring") }).await;
-    assert!(response.cut.is_some(), "{response:?}");
-    assert_eq!(response.denied_groups, ["shop.hidden"]);
+    // A login that may describe the cluster is shown all groups.
+    for (cluster_error, denied) in [
+        (KafkaError::ClusterAuthorizationFailed, vec!["shop.hidden"]),
+        (KafkaError::SecurityDisabled, vec!["shop.hidden"]),
+        (KafkaError::None, Vec::new()),
+    ] {
+        let (mock, remotes) = kafka().await;
+        mock.state.lock().allowed_groups = "shop.g";
+        mock.state.lock().cluster_error = cluster_error.code();
+        let unshown_groups = ["shop.billing", "shop.gone", "shop.hidden"].map(str::to_owned).to_vec();
+        let response = sync(&remotes, SyncRequest { unshown_groups, ..request("mirroring") }).await;
+        assert!(response.cut.is_some(), "{response:?}");
+        assert_eq!(response.denied_groups, denied, "{cluster_error:?}");
+    }
 }
 
 async fn kafka_that_hides_its_offsets_topic(allowed_groups: &'static str) -> (Mock, Remotes) {
