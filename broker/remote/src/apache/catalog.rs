@@ -6,6 +6,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::layout::Layout;
+use super::offsets::Size;
 use crate::errors::code_name;
 use crate::limits::CONFIGS_READ_MAX;
 use access::{Effect, Operation, PatternType, ResourceType};
@@ -215,6 +216,7 @@ pub(super) struct Parts<'a> {
     pub(super) acls: Result<Vec<Acl>, String>,
     pub(super) quotas: Result<Vec<Quota>, String>,
     pub(super) groups_unchecked: &'a str,
+    pub(super) size: Size,
 }
 
 impl Parts<'_> {
@@ -242,6 +244,8 @@ impl Parts<'_> {
             state_topics_left_out: self.layout.state_topics_left_out.iter().cloned().collect(),
             credentials_missing: "Kafka reveals no passwords".to_owned(),
             groups_unchecked: self.groups_unchecked.to_owned(),
+            switchover_refusal: self.size.refusal().unwrap_or_default(),
+            switchover_warning: self.size.warning().unwrap_or_default(),
             ..Default::default()
         };
         match self.acls {

@@ -188,9 +188,13 @@ impl Evidence<'_> {
             Ok(groups) => groups,
             Err(why) => return report.note("unchecked", "groups", why),
         };
-        if !self.catalog.groups_unchecked.is_empty() {
-            let message = format!("{}; until then a switchover is refused", self.catalog.groups_unchecked);
-            report.note("permission", "groups", message);
+        for why in [&self.catalog.groups_unchecked, &self.catalog.switchover_refusal] {
+            if !why.is_empty() {
+                report.note("permission", "groups", format!("{why}; until then a switchover is refused"));
+            }
+        }
+        if !self.catalog.switchover_warning.is_empty() {
+            report.note("offsets", "groups", &self.catalog.switchover_warning);
         }
         for (name, group) in groups {
             if name.len() > GROUP_ID_BYTES_MAX {

@@ -13,6 +13,9 @@ use protocol::metadata::links::Terms;
 use protocol::metadata::names::coordinator_index;
 use std::collections::BTreeMap;
 
+const ALLOW_DESCRIBE: &str = "allow the link's login Describe on __consumer_offsets";
+const PAUSE: &str = "pause the applications that commit offsets in transactions, also those outside the link";
+
 /// Each with the broker that it goes to.
 pub(super) type Requests = Vec<(i32, OffsetFetchRequest)>;
 
@@ -35,6 +38,58 @@ impl Quiet {
     }
 }
 
+/// What the number of a link's groups and partitions means for its switchover. The texts have no counts, which would change the catalog.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Size {
+    /// Every partition can be named for every group.
+    #[default]
+    Small,
+    /// It depends on how many groups are [`Quiet`] once the link's applications have stopped.
+    Large,
+    /// It is large, and the login cannot see which groups are quiet.
+    TooLarge,
+}
+
+impl Size {
+    pub(super) fn of(layout: &Layout, groups: &Groups, terms: &Terms) -> Self {
+        if can_name(layout, layout::selected(groups, terms).count()) {
+            Self::Small
+        } else if layout.offsets_topic.is_some() {
+            Self::Large
+        } else {
+            Self::TooLarge
+        }
+    }
+
+    /// Why [`stable`] is sure to fail.
+    pub(super) fn refusal(self) -> Option<String> {
+        (self == Self::TooLarge).then(|| {
+            format!(
+                "the link's groups times its partitions exceed the {NAMED_OFFSETS_MAX} in which pending offsets can be checked; \
+                 {ALLOW_DESCRIBE}"
+            )
+        })
+    }
+
+    /// When it may fail. Open transactions say nothing about that while the link's own applications run.
+    pub(super) fn warning(self) -> Option<String> {
+        (self == Self::Large).then(|| {
+            format!(
+                "the link's groups times its partitions exceed the {NAMED_OFFSETS_MAX} in which pending offsets can be checked, so a \
+                 switchover may fail unless you {PAUSE}"
+            )
+        })
+    }
+}
+
+fn partition_count(layout: &Layout) -> usize {
+    layout.topics.values().map(|topic| topic.leaders.len()).sum()
+}
+
+fn can_name(layout: &Layout, groups: usize) -> bool {
+    groups.saturating_mul(partition_count(layout)) <= NAMED_OFFSETS_MAX
+}
+
 /// Requests for the last committed offsets.
 pub(super) fn committed(groups: &Groups, terms: &Terms) -> Requests {
     requests(layout::selected(groups, terms), GROUPS_PER_REQUEST, None, false)
@@ -44,12 +99,9 @@ pub(super) fn committed(groups: &Groups, terms: &Terms) -> Requests {
 pub(super) fn stable(layout: &Layout, groups: &Groups, terms: &Terms, quiet: &Quiet) -> Result<Requests, String> {
     let (settled, unsure): (Vec<_>, Vec<_>) =
         layout::selected(groups, terms).partition(|(name, group)| quiet.covers(name, group));
-    let partitions: usize = layout.topics.values().map(|topic| topic.leaders.len()).sum();
-    if unsure.len().saturating_mul(partitions) > NAMED_OFFSETS_MAX {
-        let cure = match layout.offsets_topic {
-            Some(_) => "pause the applications that commit offsets in transactions, also those outside the link",
-            None => "allow the link's login Describe on __consumer_offsets",
-        };
+    let partitions = partition_count(layout);
+    if !can_name(layout, unsure.len()) {
+        let cure = if layout.offsets_topic.is_some() { PAUSE } else { ALLOW_DESCRIBE };
         return Err(format!(
             "{} groups may have pending offsets in {partitions} partitions, and only {NAMED_OFFSETS_MAX} offsets can be checked; {cure}",
             unsure.len()

@@ -4,6 +4,7 @@
 
 use super::catalog::{self, Configs, Parts};
 use super::layout::{self, Absent, Groups, Layout};
+use super::offsets::Size;
 use super::probes::{Probed, look_up};
 use super::{calls, coordinators};
 use crate::errors::refused;
@@ -57,6 +58,8 @@ pub(super) struct Survey {
     pub(super) denied_groups: Vec<String>,
     /// The link's groups when they were last all listed.
     known_groups: BTreeSet<String>,
+    /// The link's size at that time.
+    size: Size,
     probed: Probed,
     group_configs: BTreeMap<String, Vec<ConfigEntry>>,
     pub(super) catalog: Catalog,
@@ -76,10 +79,7 @@ impl Survey {
             .unwrap_or_default();
         absent.update(last.map(|last| &last.layout), &layout, terms);
         let of_same_cluster = last.filter(|last| last.layout.cluster_id == layout.cluster_id);
-        let mut known_groups = of_same_cluster.map(|last| last.known_groups.clone()).unwrap_or_default();
-        // A lookup in another cluster could make it create `__consumer_offsets`.
-        known_groups.extend(unshown.groups.iter().filter(|_| unshown.cluster_id == layout.cluster_id).cloned());
-        known_groups.retain(|group| terms.groups.matches(group));
+        let mut known_groups = expected_groups(of_same_cluster, unshown, &layout, terms);
         let wants_groups = purpose == Purpose::Inspect || !terms.groups.0.is_empty();
         let (fates, described, acls, quotas, listed) = tokio::join!(
             if_any(pool, &informant, absent.question()),
@@ -97,7 +97,9 @@ impl Survey {
         let at = clock::now();
         absent.answered(&fates);
         configs.answered(&layout, described, at);
+        let mut size = of_same_cluster.map(|last| last.size).unwrap_or_default();
         if let Ok(groups) = &groups {
+            size = Size::of(&layout, groups, terms);
             known_groups = layout::selected(groups, terms).map(|(name, _)| name.clone()).collect();
             group_configs.retain(|group, _| terms.groups.matches(group) && groups.contains_key(group));
             let question = about_group_configs(groups, terms);
@@ -111,6 +113,7 @@ impl Survey {
             acls: catalog::acls(acls),
             quotas: catalog::quotas(quotas),
             groups_unchecked: if probed.is_unchecked { coordinators::UNCHECKED } else { "" },
+            size,
         };
         let (catalog, terms) = (parts.catalog(), terms.clone());
         Ok(Self {
@@ -123,6 +126,7 @@ impl Survey {
             groups,
             denied_groups,
             known_groups,
+            size,
             probed,
             group_configs,
             catalog,
@@ -157,6 +161,15 @@ async fn read_layout(pool: &Pool, terms: &Terms, purpose: Purpose) -> Result<(En
     pool.peer.learn(&answer.brokers);
     let layout = Layout::read(&answer, terms).map_err(|why| refused(&pool.peer.name, why))?;
     Ok((informant, layout))
+}
+
+/// The link's groups that this cluster has had.
+fn expected_groups(last: Option<&Survey>, unshown: Unshown<'_>, layout: &Layout, terms: &Terms) -> BTreeSet<String> {
+    let mut groups = last.map(|last| last.known_groups.clone()).unwrap_or_default();
+    // A lookup in another cluster could make it create `__consumer_offsets`.
+    groups.extend(unshown.groups.iter().filter(|_| unshown.cluster_id == layout.cluster_id).cloned());
+    groups.retain(|group| terms.groups.matches(group));
+    groups
 }
 
 /// Only Kafka 4 has groups with configs, and older versions refuse to describe a group.

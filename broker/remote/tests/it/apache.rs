@@ -178,13 +178,37 @@ async fn a_switchover_waits_for_a_first_offset_whose_transaction_lacks_its_marke
     }
 }
 
-#[tokio::test]
-async fn a_switchover_with_too_many_offsets_to_name_goes_by_kafkas_offsets_topic() {
+/// Has 1,000 groups, and topics with one partition each.
+async fn large_kafka(topic_count: u128) -> (Mock, Remotes) {
     let name = |number: u128| -> &'static str { format!("shop.{number}").leak() };
-    let topics = (1..=501).map(|id| (name(id), Topic { id, ..Topic::default() })).collect();
+    let topics = (1..=topic_count).map(|id| (name(id), Topic { id, ..Topic::default() })).collect();
     let groups = (0..1_000).map(|number| (name(number), ("classic", -1))).collect();
     let mock = Mock::start(State { topics, groups, ..State::default() }).await;
     let remotes = remotes(&mock.address, &[]);
+    (mock, remotes)
+}
+
+#[tokio::test]
+async fn too_many_offsets_to_name_are_reported_before_a_switchover() {
+    for (topic_count, is_hidden, expected) in
+        [(500, true, (false, false)), (501, true, (true, false)), (501, false, (false, true))]
+    {
+        let (mock, remotes) = large_kafka(topic_count).await;
+        mock.state.lock().topics.insert(OFFSETS_TOPIC, Topic { id: 999, is_hidden, ..Topic::default() });
+        let checked = check(&remotes, terms()).await;
+        let has_gap = |kind: &'static str| gaps(&checked).contains(&(kind, "groups", false));
+        assert_eq!((has_gap("permission"), has_gap("offsets")), expected, "{:?}", checked.gaps);
+        let response = sync(&remotes, request("mirroring")).await;
+        assert!(response.cut.is_some(), "{}", response.no_cut);
+        let catalog = response.catalog.expect("the mirror has none");
+        let said = (catalog.switchover_refusal.contains("Describe"), catalog.switchover_warning.contains("pause"));
+        assert_eq!(said, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_switchover_with_too_many_offsets_to_name_goes_by_kafkas_offsets_topic() {
+    let (mock, remotes) = large_kafka(501).await;
     for (is_hidden, last_stable, cure) in [(true, 9, "Describe"), (false, 8, "pause"), (false, 9, "")] {
         let topic = Topic { id: 999, is_hidden, marks: [0, last_stable, 9, 9], ..Topic::default() };
         mock.state.lock().topics.insert(OFFSETS_TOPIC, topic);

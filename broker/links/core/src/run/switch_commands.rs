@@ -191,8 +191,9 @@ fn obstacle(cx: &Cx, shared: &Shared, mirror: &Mirror, faults: &Faults) -> Optio
     if let Some(which) = misnamed(cx.image, link, mirror.following.catalog.as_ref()) {
         return Some(format!("it is incomplete: {which}"));
     }
-    if let Some(catalog) = mirror.following.catalog.as_ref().filter(|catalog| !catalog.groups_unchecked.is_empty()) {
-        return Some(catalog.groups_unchecked.clone());
+    let mut refusals = mirror.following.catalog.iter().flat_map(|it| [&it.groups_unchecked, &it.switchover_refusal]);
+    if let Some(why) = refusals.find(|why| !why.is_empty()) {
+        return Some(why.clone());
     }
     // The owner would hand the link over, and this cluster could not open.
     if let Some(why) = leaderless_coordinator(cx).or(mirror.importer.offsets.trouble.lasting(now).map(str::to_owned)) {
@@ -260,6 +261,7 @@ fn plan_switchover(
     warnings.extend(deleted_copies::warning(cx, role.catalog(), SwitchKind::Switchover));
     if is_kafka(link) {
         warnings.push("Kafka cannot be closed: its producers and consumers must be stopped, and stay so".to_owned());
+        warnings.extend(role.catalog().map(|catalog| &catalog.switchover_warning).filter(|it| !it.is_empty()).cloned());
         warnings.extend(unshown_groups::warnings(shared, role.newest_cut(), link, cx.now));
     }
     Ok(switch)

@@ -1076,6 +1076,19 @@ fn a_switchover_is_refused_and_a_failover_warns_if_kafka_may_hide_groups() {
 }
 
 #[test]
+fn a_dry_run_says_what_kafka_would_or_might_refuse_in_a_switchover() {
+    let mut world = from_kafka();
+    let dry_run = || SwitchLinkRequest { kind: Switchover.into(), dry_run: true, ..Default::default() };
+    (world.is_producing, world.switchover_refusal) = (false, "allow it Describe");
+    world.run(3_000);
+    assert!(world.switch_with(1, dry_run()).unwrap_err().message.ends_with("because allow it Describe"));
+    (world.switchover_refusal, world.switchover_warning) = ("", "pause the others");
+    world.run(3_000);
+    let warnings = world.switch_with(1, dry_run()).unwrap().warnings.concat();
+    assert!(warnings.contains("pause the others"), "{warnings}");
+}
+
+#[test]
 fn a_failover_from_kafka_says_that_it_is_not_atomic() {
     let mut world = from_kafka();
     world.is_disconnected = true;

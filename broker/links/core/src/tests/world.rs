@@ -66,8 +66,10 @@ pub(super) struct World {
     /// Calls between the sites fail at once.
     pub(super) refuses_calls: bool,
     pub(super) is_kafka: bool,
-    /// What Kafka's catalog has in the field of this name.
+    /// What Kafka's catalog has in the fields of these names.
     pub(super) groups_unchecked: &'static str,
+    pub(super) switchover_refusal: &'static str,
+    pub(super) switchover_warning: &'static str,
     /// A group that the link's login may not describe in Kafka.
     pub(super) denied_group: &'static str,
     /// Why Kafka gives no cut. Empty: it gives one.
@@ -114,6 +116,8 @@ impl World {
             refuses_calls: false,
             is_kafka: false,
             groups_unchecked: "",
+            switchover_refusal: "",
+            switchover_warning: "",
             denied_group: "",
             no_cut: "",
             is_producing: true,
@@ -283,6 +287,8 @@ impl World {
         let mut catalog = catalog::of_image(&source.cluster.image, &terms, None, &OVER_TLS);
         catalog.deleted_topics.retain(|id| request.unlisted_topics.contains(id));
         catalog.groups_unchecked = self.groups_unchecked.to_owned();
+        catalog.switchover_refusal = self.switchover_refusal.to_owned();
+        catalog.switchover_warning = self.switchover_warning.to_owned();
         catalog::set_hash(&mut catalog);
         let groups = source.groups.iter().filter(|it| it.group != self.denied_group).cloned().collect();
         let cut = Cut { id, topics: source.ends(&[orders(0), orders(1)]), groups, ..Cut::default() };
