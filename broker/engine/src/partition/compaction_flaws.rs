@@ -19,7 +19,7 @@ const PAGE: &str = "flaws";
 pub(super) struct Flaws {
     /// The offset and the epoch of the first batch that the last compaction has skipped.
     skipped: Option<(u64, u32)>,
-    /// The last edition that this replica has begun, its offset, and the day. That is erased when health stops telling of it.
+    /// The last edition that this replica has begun after a loss, its offset, and the day. That is erased when health stops telling of it.
     edition: Option<(u32, u64, Label)>,
 }
 
@@ -47,13 +47,14 @@ impl Partition {
         }
     }
 
-    /// Notes an edition that this replica has begun as the leader, and stores what has changed. On a full disk, a later call tries again.
+    /// Notes an edition that this leader has begun after a loss, and stores what has changed. On a full disk, a later call tries again.
     pub(crate) fn keep_flaws(&mut self, out: &mut dyn PartitionIo) {
         let basis = self.replica.basis();
         if self.dead || basis.end == 0 {
             return;
         }
-        let has_begun = basis.edition > 0 && self.replica.role() == RoleName::Leader(LeaderEpoch(basis.edition));
+        let has_begun = self.replica.edition_of_loss() == Some(basis.edition)
+            && self.replica.role() == RoleName::Leader(LeaderEpoch(basis.edition));
         let (flaws, stored) = self.flaws();
         let is_new = has_begun && flaws.edition.is_none_or(|(edition, ..)| edition != basis.edition);
         if is_new {

@@ -277,6 +277,7 @@ impl Partition {
         }
         self.snapshot.step(&input, &payload);
         self.payload = payload;
+        let edition_of_loss = self.replica.edition_of_loss();
         let mut next = Some(input);
         while let Some(input) = next.take() {
             self.replica.step(input, now, &mut self.scratch);
@@ -291,6 +292,10 @@ impl Partition {
         }
         self.payload.clear();
         self.stamped = None;
+        if self.replica.edition_of_loss() != edition_of_loss {
+            // Once the next append has stored the new basis, a restart would find no sign of the loss.
+            self.keep_flaws(out);
+        }
         self.release_answers(now, out);
         if self.replaces_lost_log && self.replica.has_joined_isr() {
             self.register_replacement(out);

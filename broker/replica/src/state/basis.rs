@@ -42,6 +42,7 @@ impl OwnLog {
     pub(super) fn lead_in(&mut self, epoch: LeaderEpoch) {
         if !self.has(self.basis) {
             self.basis = self.basis_at(self.end, epoch.0);
+            self.edition_of_loss = (self.basis.edition > 0).then_some(epoch.0);
             if self.basis.salvaged_in == u32::MAX {
                 self.basis.salvaged_in = epoch.0;
             }
@@ -55,6 +56,7 @@ impl OwnLog {
             self.basis.salvaged_in = self.basis.salvaged_in.max(salvaged_in);
         } else if self.start == self.end && salvaged_in != self.basis.salvaged_in {
             self.basis = Basis { edition: epoch.0, salvaged_in, ..Basis::default() };
+            self.edition_of_loss = None;
         }
     }
 
@@ -83,6 +85,11 @@ impl Replica {
     /// The caller stores this before it appends to the log or compacts it.
     pub fn basis(&self) -> Basis {
         self.own.log.basis
+    }
+
+    /// The last edition that this replica has begun because it lacked its basis. One that a mirror begins for holes has lost no values.
+    pub fn edition_of_loss(&self) -> Option<u32> {
+        self.own.log.edition_of_loss
     }
 
     /// Whether this log has records, and the value that each key had at its end. An unfinished copy of a compacted log does not.

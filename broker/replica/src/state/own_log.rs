@@ -38,6 +38,8 @@ pub(super) struct OwnLog {
     pub(super) forgotten: u64,
     /// See [`super::basis`].
     pub(super) basis: Basis,
+    /// The last edition that this process has begun because the log lacked its basis. Its leader epoch does not outlast the process.
+    pub(super) edition_of_loss: Option<u32>,
     pub(super) provenance: Provenance,
 }
 
@@ -56,6 +58,7 @@ impl OwnLog {
             damaged: log.damaged,
             forgotten: log.forgotten,
             basis: log.basis,
+            edition_of_loss: None,
             provenance: log.provenance,
         }
     }

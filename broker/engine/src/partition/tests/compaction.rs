@@ -1,6 +1,7 @@
 //! Compacted logs with replicas that copy them, were away, or had other records.
 
 use super::super::truncation::Truncation;
+use super::foreign::plain;
 use super::*;
 use crate::limits::LOSS_NOTED_MS;
 use broker_replica::limits::ABORTED_PER_PAGE;
@@ -357,6 +358,36 @@ fn after_a_rewind_below_a_compaction_all_replicas_have_the_leaders_values() {
         trio.wait(1_000);
         assert_eq!(generations(&trio), before, "one copy is enough");
     }
+}
+
+#[test]
+fn lost_values_are_reported_although_the_leader_restarts_before_any_housekeeping() {
+    let mut trio = Trio::compacted();
+    for (key, value) in [("key", "old"), ("other", "kept"), ("key", "lost")] {
+        trio.put(key, Some(value));
+    }
+    trio.finalize_segment();
+    trio.compact(1, 0);
+    trio.lead(1);
+    trio.rewind_to(RewindTo::End(2));
+    trio.wait(1_000);
+    trio.with(1, |p, _, _| p.log.store_basis(p.replica.basis())).expect("room");
+    trio.lead(2);
+    trio.power_cycle(1);
+    assert_eq!(trio.notices(1), [notices::Kind::ValuesLost]);
+}
+
+#[test]
+fn a_mirror_that_compacts_its_copy_of_a_salvaged_log_has_lost_no_values() {
+    let mut trio = Trio::mirror();
+    trio.offer_salvaged(0, &[plain(0, 1, 10)], 5);
+    trio.settle();
+    let basis = trio.with(1, |p, _, _| {
+        p.replica.will_compact(1);
+        p.replica.basis()
+    });
+    assert_eq!((basis.end, basis.edition), (1, trio.view.leader_epoch.0));
+    assert!(trio.notices(1).is_empty());
 }
 
 /// An unclean election takes back what the others have compacted, and then one of them leads again.
