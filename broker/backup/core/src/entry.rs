@@ -243,6 +243,9 @@ impl Entry {
         (self.is_checked, self.leader_epoch, self.rewinds) = (true, report.leader_epoch, report.rewinds);
         (self.log_bytes, self.log_deduplicated, self.is_created_again) = (report.log_bytes, report.deduplicated, false);
         (self.compared, self.predates_recovery, self.copy.salvaged_in) = (None, false, report.salvaged_in);
+        // A later leader may name no salvage, but the uploaded holes stay. Beginning again could cost the only copy of records: that
+        // leader may have the same holes, and have lost their number under release 0.3.
+        self.copy.may_have_holes |= report.salvaged_in > 0;
         let Some(last) = report.places.last() else {
             return if was_current { Taken::Nothing } else { Taken::Progress };
         };

@@ -74,7 +74,7 @@ fn extents(chosen: &Chosen, later: &State) -> BTreeMap<TopicPartition, Extent> {
         let copy = later.row(*at).or_else(|| chosen.state.row(*at)).and_then(|row| row.copy.as_ref());
         // The records can come from the logs of both cuts.
         let rows = [chosen.state.row(*at), later.row(*at)];
-        let may_have_holes = rows.into_iter().filter_map(|row| row?.copy.as_ref()).any(|copy| copy.salvaged_in > 0);
+        let may_have_holes = rows.into_iter().filter_map(|row| row?.copy.as_ref()).any(|copy| copy.may_have_holes);
         let bytes = copy.filter(|_| start < end).map_or(0, |copy| {
             let bytes = copy.sealed_bytes.saturating_add(copy.tail_bytes);
             let whole = Extent {

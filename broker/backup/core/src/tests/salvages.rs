@@ -7,11 +7,11 @@ use protocol::extract::Extract;
 use protocol::ids::LeaderEpoch;
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::pb::archive::v1 as pb;
-use protocol::rpc::pb::archivist::v1::PartitionUploaded;
+use protocol::rpc::pb::archivist::v1::{PartitionUploaded, Restart};
 use std::ops::Range;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
-use crate::continuation::restart;
+use crate::continuation::{restart, restarted};
 use crate::entry::Entry;
 use crate::limits::REWRITE_SEAL_PERIODS;
 
@@ -180,6 +180,29 @@ fn a_copy_without_transactions_keeps_the_lost_records_even_if_it_ends_inside_a_h
         world.run(&mut running, 2 * SEAL_MS);
         assert_eq!((world.copy(0).generation, committed(&world)), (generation, vec![60]), "{lost:?}");
         assert!(restored(&world).starts_with(&before), "{lost:?}");
+    }
+}
+
+#[test]
+fn a_copy_remembers_its_holes_under_a_leader_that_names_no_salvage_until_it_begins_again() {
+    // That leader has missed the salvage, or has the hole without its number.
+    for lost in [Range::default(), 42..45] {
+        let (mut world, mut running) = sealed();
+        let generation = world.copy(0).generation;
+        assert!(!world.copy(0).may_have_holes);
+        world.produce(0, 10);
+        salvage(&mut world, 42..45);
+        world.run(&mut running, 3 * INTERVAL_MS);
+        world.elect(0, true);
+        let log = world.log(0);
+        (log.lost, log.salvaged_in) = (lost, 0);
+        world.produce(0, 1);
+        world.run(&mut running, 3 * INTERVAL_MS);
+        let copy = world.copy(0);
+        assert_eq!((copy.generation, copy.salvaged_in, copy.may_have_holes), (generation, 0, true));
+        for keeps_index in [false, true] {
+            assert_eq!(restarted(&copy, &Restart { keeps_index, ..Restart::default() }).may_have_holes, keeps_index);
+        }
     }
 }
 

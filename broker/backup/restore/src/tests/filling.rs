@@ -256,7 +256,7 @@ fn a_log_is_restored_as_one_with_holes_if_any_of_its_records_were_uploaded_after
         let (mut world, salvaged, sound) = (rounds(1), partition(1, 0), partition(1, 1));
         world.scribe.produce(salvaged, 10);
         world.scribe.cut(false);
-        world.scribe.row(salvaged).copy.as_mut().unwrap().salvaged_in = 3;
+        world.scribe.row(salvaged).copy.as_mut().unwrap().may_have_holes = true;
         world.round();
         world.restore(&RestoreBackupRequest { moment: Some(Moment::Cut(cut)), ..whole() }).unwrap();
         assert!(world.fill());
