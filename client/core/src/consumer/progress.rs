@@ -26,8 +26,10 @@ struct Owned {
     first: Option<u64>,
     /// The position comes from a seek that is not committed.
     is_sought: bool,
-    /// The number of the latest seek, until a commit that covers it has succeeded, or it is reported as lost.
+    /// The number of the latest seek, until the group follows it whatever is committed next, or it is reported as lost.
     open_seek: Option<u64>,
+    /// The offset that the latest seek has led to, once a read has found it known.
+    seek_target: Option<u64>,
     /// The last commit of the partition has begun, and could miss a further seek.
     is_sealed: bool,
     input: Input,
@@ -44,6 +46,11 @@ impl Owned {
             None => self.forget_offer(),
         }
         self.first.is_some()
+    }
+
+    /// Whether the group is known to be where the latest seek has led, which then needs no commit.
+    fn is_target_committed(&self) -> bool {
+        self.seek_target.is_some() && self.seek_target == self.committed
     }
 
     fn forget_offer(&mut self) {
@@ -126,6 +133,8 @@ pub(super) struct Progress {
     rewinds: u64,
     /// The number of the latest seek.
     seeks: u64,
+    /// The partitions with a seek whose target is not noted yet.
+    seeking: BTreeSet<Key>,
 }
 
 impl Progress {
@@ -179,7 +188,8 @@ impl Progress {
     pub(super) fn seek(&mut self, key: &Key, positions: &Positions) {
         let Some(owned) = self.owned.get_mut(key) else { return };
         self.seeks += 1;
-        owned.open_seek = Some(self.seeks);
+        (owned.open_seek, owned.seek_target) = (Some(self.seeks), None);
+        self.seeking.insert(key.clone());
         self.is_before_seek |= self.in_progress.as_ref().is_some_and(|(partition, _)| partition == key);
         if owned.rewind.take().is_some() || owned.first.is_none() || !positions.is_stopped(key) {
             (owned.first, owned.is_sought) = (None, true);
@@ -209,6 +219,7 @@ impl Progress {
                 |done: OffsetToCommit| done.seek.is_some() && owned.committed == Some(done.reached.offset);
             owned.is_sealed
                 && owned.open_seek.is_some()
+                && !owned.is_target_committed()
                 && !self.processed(key, owned, positions).is_some_and(covers_seek)
         };
         let keys: Vec<Key> =
@@ -224,6 +235,7 @@ impl Progress {
     /// The application asks for a record. After an abort it keeps those that it holds. But if some of them come again anyway or may
     /// be committed, all are rewound. Returns whether the group's task has to be woken.
     pub(super) fn begin_read(&mut self, positions: &mut Positions) -> bool {
+        self.note_seek_targets(positions);
         self.is_aborted |= std::mem::take(&mut self.has_failed_to_begin);
         if self.removal.is_reported || self.is_aborted {
             self.forget_removal();
@@ -234,6 +246,15 @@ impl Progress {
         let repeats_all = std::mem::take(&mut self.lost.held) || !self.in_doubt().is_empty();
         self.give_back(positions, |owned| owned.rewind.is_none() && (repeats_all || !owned.input.held));
         true
+    }
+
+    /// Notes where seeks have led, before a record moves the position on. That record need not have the target's offset.
+    fn note_seek_targets(&mut self, positions: &Positions) {
+        self.seeking.retain(|key| {
+            let Some(owned) = self.owned.get_mut(key) else { return false };
+            owned.seek_target = positions.position(key);
+            owned.seek_target.is_none()
+        });
     }
 
     /// The application has dropped all uncommitted records, so their partitions are stopped to be rewound.
@@ -472,8 +493,12 @@ impl Progress {
     /// A commit of these offsets is about to be sent. It can take effect even if it fails or is cancelled, so the group's offsets are
     /// unknown until it has succeeded.
     pub(super) fn sending(&mut self, done: &[OffsetToCommit]) {
-        for OffsetToCommit { key, topic_id, .. } in done {
+        for OffsetToCommit { key, topic_id, seek, .. } in done {
             if let Some(owned) = self.owned.get_mut(key).filter(|owned| owned.topic_id == *topic_id) {
+                // The group follows the seek whether this commit takes effect or not.
+                if owned.open_seek == *seek && owned.is_target_committed() {
+                    owned.open_seek = None;
+                }
                 owned.committed = None;
             }
         }
@@ -700,6 +725,50 @@ mod tests {
             progress.committed(&done);
             progress.seal(&[key(0)]);
             assert!(progress.take_uncommitted_seeks(&positions).is_empty());
+        }
+    }
+
+    /// Seeks to `target`, and processes the record at `offset`.
+    fn read_after_seek(target: u64, offset: u64, progress: &mut Progress, positions: &mut Positions) {
+        progress.seek(&key(0), positions);
+        positions.seek(key(0), crate::Start::Offset(target));
+        progress.begin_read(positions);
+        positions.resume(key(0), Reached { offset: offset + 1, epoch: None });
+        progress.delivered(Some((key(0), offset)));
+        progress.begin_read(positions);
+        progress.delivered(None);
+    }
+
+    #[test]
+    fn a_seek_to_the_committed_offset_is_not_lost_with_the_records_after_it() {
+        // The group is at offset 5, which may be that of a marker.
+        for (target, offset, is_lost) in [(5, 5, false), (5, 7, false), (2, 2, true), (7, 7, true)] {
+            for has_failed_commit in [false, true] {
+                let (mut progress, mut positions) = holding();
+                read_after_seek(target, offset, &mut progress, &mut positions);
+                if has_failed_commit {
+                    let unanswered = progress.uncommitted(&positions);
+                    progress.sending(&unanswered);
+                }
+                progress.seal(&[key(0)]);
+                assert_eq!(progress.take_uncommitted_seeks(&positions).len(), usize::from(is_lost), "to {target}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_seek_to_the_committed_offset_is_lost_if_a_commit_from_before_it_is_sent_after_it() {
+        for is_answered in [false, true] {
+            let (mut progress, mut positions) = holding();
+            progress.delivered(None);
+            let earlier = progress.uncommitted(&positions);
+            read_after_seek(5, 7, &mut progress, &mut positions);
+            progress.sending(&earlier);
+            if is_answered {
+                progress.committed(&earlier);
+            }
+            progress.seal(&[key(0)]);
+            assert_eq!(progress.take_uncommitted_seeks(&positions), [key(0)]);
         }
     }
 
