@@ -507,6 +507,30 @@ impl Cluster {
         self.routes().main() != before.main()
     }
 
+    /// Fails with an error that is retried if this node is in a cluster that cannot have the client's coordinator.
+    pub(crate) async fn vet_coordinator(&self, node: &Node) -> Result<(), ApiError> {
+        if !self.routes().must_vet(node.endpoint()) {
+            return Ok(());
+        }
+        // The coordinator's request has not been sent, so no failure here may leave its outcome open.
+        let passed_over = |why: String| ApiError::new(ErrorCode::NotReachable, format!("{}: {why}", node.address()));
+        let answer = node.clone().routing(self.routing_request(), self.routing_timeout()).await;
+        let answer = answer.map_err(|error| passed_over(error.message))?;
+        let mut theirs = Routing::default();
+        theirs.update(answer.clone()).map_err(|error| passed_over(error.to_string()))?;
+        let routes = self.routes();
+        if !routes.may_have_coordinator(&theirs) {
+            // The main cluster may have new brokers.
+            self.refresh_soon();
+            return Err(passed_over("no link leads from the client's cluster to that of this node".to_owned()));
+        }
+        if routes.is_takeover(&answer) {
+            // Otherwise a member could go on reading the former owner's records, and commit their offsets at the new one.
+            self.learn(node.address(), answer, false).map_err(|error| passed_over(error.to_string()))?;
+        }
+        Ok(())
+    }
+
     /// The first answer of the expected cluster, or of one that has taken over topics of `routes`. Bootstrap addresses may include those
     /// of a mirror, which must not win a race against a slow owner.
     async fn ask_for_routing(

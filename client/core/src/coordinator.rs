@@ -33,7 +33,11 @@ impl Coordinator {
         let mut hints = 0;
         loop {
             let node = self.node()?;
-            let outcome = match call(node.clone(), request.clone(), within).await {
+            let answer = match self.cluster.vet_coordinator(&node).await {
+                Ok(()) => call(node.clone(), request.clone(), within).await,
+                Err(error) => Err(error),
+            };
+            let outcome = match answer {
                 Ok(answer) => Ok(answer),
                 Err(error) => Err(self.unless_misdirected(node.endpoint(), error).await),
             };

@@ -7,6 +7,7 @@
 //! * A topic that is in no link stays, even while it is deleted. In another cluster its name would stand for another topic.
 //! * The main cluster changes only when a mirror refuses the coordinator's work, the link of the transactional id has another owner,
 //!   or the last of the topics that it follows has left.
+//! * A group or a transactional id is never sought at an owner whose turn is known to be over.
 //! * With `home.cluster`, a new name stands for a topic in no link only in that cluster, whether it answers or not.
 //! * An admin is stationary: it knows one cluster, and so do the readers and writers that share its routes.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -311,6 +312,22 @@ impl Routes {
         if links.is_empty() || links.iter().any(|(id, end)| end.claim.is_owner && !self.is_over(id, end.claim)) {
             self.main = to;
         }
+    }
+
+    /// Whether the node at this address has to show its routing before it is asked for the coordinator. The main cluster does not
+    /// advertise it, so it may be the other end of a link.
+    pub(crate) fn must_vet(&self, address: &Endpoint) -> bool {
+        !self.turns.is_empty() && self.clusters[self.main].is_stranger(address)
+    }
+
+    /// Whether the cluster of this answer may have the client's group or transactional id. A former owner that is cut off would
+    /// accept both, and so would a cluster whose link was deleted. Nothing that they store reaches the main cluster.
+    pub(crate) fn may_have_coordinator(&self, theirs: &Routing) -> bool {
+        let main = &self.clusters[self.main];
+        let is_former_owner = theirs.links.iter().any(|(link, end)| self.is_over(link, end.claim));
+        // Release 0.3 names no links, so one side's word is enough.
+        let may_be_linked = !(main.links.is_empty() && theirs.links.is_empty());
+        theirs.cluster_id() == main.cluster_id() || (may_be_linked && !is_former_owner && !self.is_stationary)
     }
 
     /// Whether the cluster of this answer may be the owner that the main one has not named when it refused the coordinator's work.

@@ -143,6 +143,8 @@ pub(crate) struct World {
     /// The turn of the link that all topics are in; 0: there is none.
     pub(crate) link_turn: u64,
     pub(crate) is_mirror: bool,
+    /// The link that the routing names; `None`: it names none, as in release 0.3.
+    pub(crate) link: Option<data::RoutingLink>,
     /// The owner that a mirror names when it refuses.
     pub(crate) owner: Option<Owner>,
     pub(crate) coordinator: groups::Coordinator,
@@ -236,6 +238,7 @@ impl Fake {
             cut_off: None,
             link_turn: 0,
             is_mirror: false,
+            link: None,
             owner: None,
             coordinator: groups::Coordinator::default(),
             txn: txn::Transactions::default(),
@@ -563,6 +566,7 @@ impl data::data_server::Data for Node {
             client: Some(Endpoint { host: address.ip().to_string(), port: address.port().into() }),
             ..Default::default()
         };
+        let link_id = world.link.as_ref().filter(|_| world.link_turn > 0).map_or(Bytes::new(), |link| link.id.clone());
         let topic = |name: String| match world.topics.get(&name) {
             None => data::RoutingTopic {
                 error: Some(ApiError::bad(ErrorCode::UnknownTopic, "topic", &name, "one that exists").into()),
@@ -576,7 +580,7 @@ impl data::data_server::Data for Node {
                 error: None,
                 link_turn: world.link_turn,
                 is_mirror: world.is_mirror,
-                link_id: Bytes::new(),
+                link_id: link_id.clone(),
                 partitions: (0_u32..)
                     .zip(&topic.partitions)
                     .map(|(partition, p)| data::RoutingPartition {
@@ -594,7 +598,7 @@ impl data::data_server::Data for Node {
             batch_no: world.batch_no,
             brokers: world.addresses.iter().map(broker).collect(),
             topics: request.into_inner().topics.into_iter().map(topic).collect(),
-            links: Vec::new(),
+            links: world.link.iter().cloned().collect(),
         }))
     }
 

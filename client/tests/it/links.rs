@@ -8,6 +8,7 @@ use protocol::batch::BatchBuilder;
 use protocol::error::ErrorCode;
 use protocol::metadata::record::Endpoint;
 use protocol::redirect::Owner;
+use protocol::rpc::pb::data::v1::RoutingLink;
 use std::time::Duration;
 
 /// The owner of topic `t` in turn 1, and its mirror.
@@ -26,6 +27,13 @@ fn set_role(cluster: &Fake, turn: u64, is_mirror: bool) {
     let mut world = cluster.world.lock();
     (world.link_turn, world.is_mirror) = (turn, is_mirror);
     world.batch_no += 1;
+}
+
+/// Makes a cluster's routing name its link with `peer`.
+fn name_link(cluster: &Fake, turn: u64, is_mirror: bool, peer: &Fake) {
+    let peer_cluster = peer.world.lock().cluster_id.to_string();
+    let link = RoutingLink { id: "dr".into(), turn, is_mirror, peer_cluster, has_transactional_id: false };
+    cluster.world.lock().link = Some(link);
 }
 
 fn redirect(mirror: &Fake, owner: &Fake) {
@@ -117,6 +125,34 @@ async fn a_consumer_whose_region_is_lost_goes_on_after_the_failover() {
     set_role(&west, 2, false);
     west.append("t", 0, &batch("after"));
     assert_eq!(read(&mut consumer).await, (1, "after".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_member_does_not_go_back_to_a_former_owner_while_the_new_one_is_silent() {
+    let (east, west) = linked().await;
+    name_link(&east, 1, false, &west);
+    east.kill(1).await;
+    set_role(&west, 2, false);
+    name_link(&west, 2, false, &east);
+    west.append("t", 0, &batch("after"));
+    let config = ConsumerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap();
+    let config = config.set("enable.auto.commit", "false").unwrap().set("request.timeout.ms", "3000").unwrap();
+    let mut consumer = Consumer::new(config);
+    consumer.subscribe("t", "g").await.unwrap();
+    assert_eq!(read(&mut consumer).await, (0, "after".to_owned()));
+
+    // East has not heard of the failover.
+    east.restart(1).await;
+    west.kill(1).await;
+    let error = consumer.commit().await.unwrap_err();
+    assert!(error.is_retriable(), "{error}");
+    assert!(east.world.lock().coordinator.groups.is_empty());
+
+    west.restart(1).await;
+    let commit = async { while consumer.commit().await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(10), commit).await.expect("it commits at the owner");
+    let offsets: Vec<u64> = west.world.lock().coordinator.groups["g"].offsets.values().copied().collect();
+    assert_eq!(offsets, [1]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -415,6 +415,20 @@ fn a_group_with_only_topics_in_no_link_is_not_sought_in_another_cluster() {
 }
 
 #[test]
+fn a_coordinator_is_sought_neither_at_a_former_owner_nor_across_a_deleted_link() {
+    let admits = |routes: &Routes, said: Said| routes.may_have_coordinator(knowing([said]).cluster(FIRST));
+    let mut routes = knowing([from(WEST).owns("dr", 2, EAST)]);
+    assert!(routes.must_vet(&broker_of(EAST)) && !routes.must_vet(&broker_of(WEST)));
+    assert!(!admits(&routes, from(EAST).owns("dr", 1, WEST)), "it is cut off");
+    assert!(admits(&routes, from(EAST).owns("dr", 3, WEST)), "it has taken the link back");
+    assert!(admits(&routes, from(EAST).owns("dr", 3, WEST).without_links()));
+    hear(&mut routes, from(WEST));
+    assert!(!admits(&routes, from(EAST)) && !admits(&routes, from(EAST).owns("dr", 1, WEST)));
+    assert!(admits(&routes, from(WEST)), "an alias");
+    assert!(!knowing([from(WEST)]).must_vet(&broker_of(EAST)), "a client that has heard of no link");
+}
+
+#[test]
 fn a_mirror_that_names_no_owner_is_left_only_for_the_peer_of_the_link_in_use() {
     let owners = |routes: &Routes| [EAST, WEST, THIRD].map(|cluster| routes.may_be_unnamed_owner(&from(cluster).0));
     let hub = from(WEST).mirrors("dr", 1, EAST).topic("t", 7).mirrors("other", 1, THIRD);
