@@ -286,13 +286,32 @@ impl Cluster {
         errors.find(|error| matches!(error, Error::AmbiguousTopic { .. })).map_or(Ok(()), Err)
     }
 
+    /// Refuses an admin's change of a topic that has a namesake in another cluster of the bootstrap addresses. Silence refuses nothing.
+    /// The answers are not kept, because an admin that knows the brokers tries their advertised addresses first, and may reach none.
+    pub(crate) async fn refuse_namesake_afresh(&self, name: &str, deadline: Millis) -> Result<(), Error> {
+        let config = &self.0.config;
+        if config.home_cluster.is_some() || config.bootstrap.len() < 2 {
+            return Ok(());
+        }
+        let request = RoutingRequest { topics: vec![name.to_owned()], ..RoutingRequest::default() };
+        let asked = tokio::time::timeout_at(self.0.clock.instant(deadline), self.ask_any(request, Node::routing));
+        let Ok(Ok((_, answer))) = asked.await else { return Ok(()) };
+        let mut routes = Routes::new();
+        routes.bootstrap.clone_from(&config.bootstrap);
+        if routes.apply(answer).is_err() || !routes.may_have_namesake(name) {
+            return Ok(());
+        }
+        self.check_namesakes(&routes, name, deadline).await
+    }
+
     /// Finds out whose topic in no link a new name means, from the answers that come before the deadline.
     async fn choose_namesake(&self, name: &str, deadline: Millis) -> Result<(), Error> {
-        if !self.routes().may_have_namesake(name) {
+        let routes = self.routes();
+        if !routes.may_have_namesake(name) {
             return Ok(());
         }
         let (checked, prefers_first) =
-            tokio::join!(self.check_namesakes(name, deadline), self.prefers_first(name, deadline));
+            tokio::join!(self.check_namesakes(&routes, name, deadline), self.prefers_first(name, deadline));
         checked?;
         self.edit_routes(|routes| routes.choose_namesake(name, prefers_first));
         Ok(())
@@ -300,8 +319,8 @@ impl Cluster {
 
     /// Asks the bootstrap addresses that may be another cluster's, except those that have failed lately and would delay each new
     /// topic. The answers are not merged, because they could lead a reader away from its mirror.
-    async fn check_namesakes(&self, name: &str, deadline: Millis) -> Result<(), Error> {
-        let (routes, now) = (self.routes(), self.0.clock.now());
+    async fn check_namesakes(&self, routes: &Routes, name: &str, deadline: Millis) -> Result<(), Error> {
+        let now = self.0.clock.now();
         let mut calls = FuturesUnordered::new();
         for address in routes.possible_peers() {
             let failed = self.0.failed.lock().get(&address).copied();

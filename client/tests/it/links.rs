@@ -1,8 +1,9 @@
 //! Producers and consumers follow a cluster link to its owner. The two fake clusters copy nothing; tests put records where they need them.
 
 use crate::fake::{Fake, Watched};
+use client::admin::wire::ResourceKind;
 use client::{
-    Admin, ClientConfig, Compression, Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord, Start,
+    Admin, ClientConfig, Compression, Consumer, ConsumerConfig, Error, Producer, ProducerConfig, ProducerRecord, Start,
 };
 use protocol::batch::BatchBuilder;
 use protocol::error::ErrorCode;
@@ -177,6 +178,28 @@ async fn an_admin_whose_region_is_lost_does_not_turn_to_the_new_owner() {
     east.kill(1).await;
     set_role(&west, 2, false);
     assert!(admin.routing().await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_admin_with_addresses_of_both_clusters_changes_no_topic_that_has_a_namesake() {
+    let (east, west) = (Fake::start(1).await, Fake::start(1).await);
+    for (cluster, is_mirror, peer) in [(&east, false, &west), (&west, true, &east)] {
+        cluster.topic("t", 1);
+        name_link(cluster, 1, is_mirror, peer);
+    }
+    let admin = Admin::new(ClientConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap());
+    let outcomes = [
+        admin.delete_records("t", 0, None).await.map(drop),
+        admin.create_partitions("t", 2, false).await.map(drop),
+        admin.alter_configs(ResourceKind::ResourceTopic, "t", &[], &[], false).await.map(drop),
+        admin.delete_topic("t").await.map(drop),
+    ];
+    for outcome in outcomes {
+        assert!(matches!(outcome, Err(Error::AmbiguousTopic { .. })), "{outcome:?}");
+    }
+    east.kill(1).await;
+    admin.create_partitions("t", 2, false).await.expect("the survivor's topics have to work");
+    assert_eq!(west.world.lock().topics["t"].partitions.len(), 2);
 }
 
 /// Options with the addresses of both clusters, of which the first is the home.

@@ -46,6 +46,16 @@ impl Admin {
         outcome.map_err(|error| attempts.final_error(error))
     }
 
+    /// Fails if the name of a topic to change stands for two. Returns a handle with the time that is left for the change.
+    pub(super) async fn unless_ambiguous(&self, topic: &str) -> Result<Self, Error> {
+        let clock = self.cluster.clock();
+        let start = clock.now();
+        let deadline = start + limits::ROUTING_TIMEOUT_MS.min(self.timeout_ms / 2);
+        self.cluster.refuse_namesake_afresh(topic, deadline).await?;
+        let spent_ms = clock.now().min(deadline) - start;
+        Ok(self.with_timeout(Duration::from_millis(self.timeout_ms - spent_ms)))
+    }
+
     /// Sends a read-only request. Its errors never have an unknown effect.
     pub(super) async fn query<Q: Clone, A, F: Future<Output = Result<A, ApiError>>>(
         &self,

@@ -49,6 +49,8 @@ pub use protocol::rpc::pb::txn::v1 as wire_txn;
 ///
 /// A command is meant for the cluster that it is sent to. So an admin never follows a cluster link, and neither do the consumers and
 /// producers that it makes: they report the refusal of a mirror. If the bootstrap addresses are of several clusters, set `home.cluster`.
+/// Without it, deleting, growing or configuring a topic in no link, or deleting its records, fails with [`Error::AmbiguousTopic`] if two
+/// linked clusters of those addresses each show one.
 #[derive(Debug, Clone)]
 pub struct Admin {
     cluster: Cluster,
@@ -138,7 +140,7 @@ impl Admin {
     pub async fn delete_topic(&self, name: &str) -> Result<pb::DeleteTopicResponse, Error> {
         let request = pb::DeleteTopicRequest { name: name.to_owned(), ..Default::default() };
         let mut attempts = Attempts::once();
-        match self.execute("delete topic", request, &mut attempts).await {
+        match self.unless_ambiguous(name).await?.execute("delete topic", request, &mut attempts).await {
             Err(_) if attempts.maybe_done && self.is_gone(name).await => Ok(Default::default()),
             outcome => outcome.map_err(|error| attempts.final_error(error)),
         }
@@ -226,9 +228,10 @@ impl Admin {
         total: u32,
         dry_run: bool,
     ) -> Result<pb::CreatePartitionsResponse, Error> {
+        let admin = self.unless_ambiguous(topic).await?;
         let topic = topic.to_owned();
         let request = pb::CreatePartitionsRequest { topic, total, validate_only: dry_run, ..Default::default() };
-        self.command("add partitions", request).await
+        admin.command("add partitions", request).await
     }
 
     /// Describes topics, all if `names` is empty. For a name that does not exist, the response has an item with an error.
@@ -264,7 +267,9 @@ impl Admin {
             validate_only: dry_run,
             ..Default::default()
         };
-        self.command("alter configs", request).await
+        let admin =
+            if kind == pb::ResourceKind::ResourceTopic { self.unless_ambiguous(name).await? } else { self.clone() };
+        admin.command("alter configs", request).await
     }
 
     /// Effective configs with their sources. Errors: unknown topic or broker.
@@ -389,14 +394,15 @@ impl Admin {
     /// Deletes the records of a partition below `before` (`None` = the high watermark). Returns the new log start. Errors: unknown topic
     /// or partition, `OffsetOutOfRange` above the high watermark.
     pub async fn delete_records(&self, topic: &str, partition: u32, before: Option<u64>) -> Result<u64, Error> {
-        let info = self.cluster.current_topic(topic, self.timeout_ms).await?;
+        let admin = self.unless_ambiguous(topic).await?;
+        let info = admin.cluster.current_topic(topic, admin.timeout_ms).await?;
         let request = data::DeleteRecordsRequest {
             topic_id: protocol::rpc::convert::uuid_bytes(info.id),
             partition,
             before_offset: protocol::rpc::convert::known_or_minus_one(before),
-            timeout_ms: u32::try_from(self.timeout_ms).unwrap_or(u32::MAX),
+            timeout_ms: u32::try_from(admin.timeout_ms).unwrap_or(u32::MAX),
         };
-        let answer = self.at_leader("delete records", topic, partition, |node, within| {
+        let answer = admin.at_leader("delete records", topic, partition, |node, within| {
             let request = request.clone();
             async move {
                 let mut answer = node.delete_records(request, within).await?;
