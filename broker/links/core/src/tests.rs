@@ -15,4 +15,5 @@ mod storing;
 mod suspending;
 mod switching;
 mod trimming;
+mod users;
 mod world;

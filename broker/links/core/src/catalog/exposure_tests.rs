@@ -256,9 +256,9 @@ fn a_copy_that_still_has_its_old_name_does_not_get_the_readers_of_its_namesake()
     source.add_acls(&["allow ann read topic shop.old", "allow bob read topic shop.a"]);
     source.restore(id(1), "shop.old");
     source.create(id(3), "shop.a");
-    // A paused link follows only the ACLs.
+    // A paused link follows only passwords and ACLs.
     let (catalog, link) = (source.catalog(), mirror.link());
-    while let Some(Change::MirrorAccess(change)) = mirror.follower.follow_acls(&mirror.image, &link, &catalog) {
+    while let Some(Change::MirrorAccess(change)) = mirror.follower.follow_rights(&mirror.image, &link, &catalog).pop() {
         mirror.mirror_access(change);
     }
     assert!(!reads(&mirror, "bob", "shop.a"));

@@ -15,8 +15,8 @@ use access::ResourceType;
 use protocol::ids::{BatchNo, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, PeerKind, Terms};
+use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
-use protocol::rpc::pb::admin::v1::{LinkProblem, MirrorAccess};
 use protocol::rpc::pb::link::v1::Catalog;
 
 /// The result of one round.
@@ -94,18 +94,17 @@ impl Follower {
         waits
     }
 
-    /// The next change of the ACLs alone.
-    pub(crate) fn follow_acls(&mut self, image: &MetadataImage, link: &Link, catalog: &Catalog) -> Option<Change> {
+    /// The next changes of the passwords and ACLs alone.
+    pub(crate) fn follow_rights(&mut self, image: &MetadataImage, link: &Link, catalog: &Catalog) -> Vec<Change> {
         let (terms, mut findings) = (without_own_topics(image, &link.terms), Findings::default());
         self.comparisons += 1;
         let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
         let absent = topics::unlisted(image, link, catalog);
         if is_source_lost(image, link, &absent) {
-            return comparison.denials().map(Change::MirrorAccess);
+            return comparison.denials().into_iter().map(Change::MirrorAccess).collect();
         }
         comparison.unlisted = absent;
-        let acls = Some(comparison.acls(&mut self.seen)?);
-        Some(Change::MirrorAccess(MirrorAccess { acls, ..MirrorAccess::default() }))
+        comparison.rights(&mut self.seen).into_iter().map(Change::MirrorAccess).collect()
     }
 
     /// Compares the image with the owner's latest catalog. `now_ms` is from a monotonic clock. A link that does not copy changes nothing.
@@ -122,7 +121,7 @@ impl Follower {
         }
         let absent = topics::unlisted(image, link, catalog);
         if let Some(followed) = lost_source(image, link, &absent) {
-            return Followed { changes: self.follow_acls(image, link, catalog).into_iter().collect(), ..followed };
+            return Followed { changes: self.follow_rights(image, link, catalog), ..followed };
         }
         let (mut findings, mut round) =
             (Findings::default(), Round::new(image, std::mem::take(&mut self.waits), now_ms));

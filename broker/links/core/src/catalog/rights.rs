@@ -72,12 +72,21 @@ impl<'a> Comparison<'a> {
 
     /// The next changes. Each kind has a command of its own, so that one that is refused does not hold up the others.
     pub(crate) fn changes(mut self, seen: &mut Seen) -> Vec<wire::MirrorAccess> {
+        let (mut changes, none) = (self.rights(seen), wire::MirrorAccess::default);
+        let others = [
+            wire::MirrorAccess { quotas: self.quotas(&mut seen.quotas), ..none() },
+            wire::MirrorAccess { group_configs: self.group_configs(&mut seen.group_configs), ..none() },
+        ];
+        changes.extend(others.into_iter().filter(|change| *change != none()));
+        changes
+    }
+
+    /// The part of [`Self::changes`] that decides who may use the copies: passwords and ACLs.
+    pub(super) fn rights(&mut self, seen: &mut Seen) -> Vec<wire::MirrorAccess> {
         let none = wire::MirrorAccess::default;
         let changes = [
             wire::MirrorAccess { users: self.users(&mut seen.passwords), ..none() },
             wire::MirrorAccess { acls: self.acls(seen), ..none() },
-            wire::MirrorAccess { quotas: self.quotas(&mut seen.quotas), ..none() },
-            wire::MirrorAccess { group_configs: self.group_configs(&mut seen.group_configs), ..none() },
         ];
         changes.into_iter().filter(|change| *change != none()).collect()
     }
@@ -197,7 +206,7 @@ impl<'a> Comparison<'a> {
         listed
     }
 
-    pub(super) fn acls(&mut self, seen: &mut Seen) -> Option<wire::AlterAclsRequest> {
+    fn acls(&mut self, seen: &mut Seen) -> Option<wire::AlterAclsRequest> {
         let (add, remove) = self.acl_difference(&mut seen.acls);
         seen.unsettled = add.iter().chain(&remove).collect();
         next_acl_command(add, remove, self.image.access.authorizer.allows_without_acl)

@@ -41,8 +41,8 @@ pub(super) struct Following {
     inputs: Inputs,
     /// The image from which `inputs` were read.
     inputs_batch: Option<BatchNo>,
-    /// The ACLs here may differ from the catalog's.
-    must_follow_acls: bool,
+    /// The passwords or ACLs here may differ from the catalog's.
+    must_follow_rights: bool,
     pub(super) follower: Follower,
     follows_left: u8,
     /// Everything in the catalog that can be applied here has been.
@@ -94,7 +94,7 @@ impl Following {
         match self.access.as_ref().filter(|_| link.state.copies()) {
             Some(access) => {
                 let awaits_acls =
-                    (access.awaits_acls && self.must_follow_acls) || self.keeps_excluded_topic(image, link);
+                    (access.awaits_acls && self.must_follow_rights) || self.keeps_excluded_topic(image, link);
                 LinkAccess { awaits_acls, ..access.clone() }
             }
             None => suspension::carried_on(image, link),
@@ -123,26 +123,25 @@ impl Following {
             self.access.take_if(|_| inputs != self.inputs);
             self.inputs = inputs;
         }
-        self.must_follow_acls |= self.access.is_none();
+        self.must_follow_rights |= self.access.is_none();
         let compare = || suspension::decide(cx.image, link, catalog, &self.catalog_terms);
         if *self.access.get_or_insert_with(compare) != link.access || !self.catalog_lane.is_ready(cx) {
             return;
         }
-        // ACLs follow also while the link is paused or cut off, because the copies can be read then, too.
+        // Passwords and ACLs follow also while the link is paused or cut off, because the copies can be read then, too.
         let is_idle = self.follows_left == 0 || link.terms.is_paused;
-        if self.must_follow_acls
+        if self.must_follow_rights
             && self.inputs.can_suspend
             && (is_idle || link.access.awaits_acls)
             && !selects_more(&self.catalog_terms, &link.terms)
         {
-            let change = self.follower.follow_acls(cx.image, link, catalog);
+            let changes = self.follower.follow_rights(cx.image, link, catalog);
             inventory::save(cx, &mut self.follower, catalog);
-            if let Some(change) = change {
-                let changes = vec![change];
+            if !changes.is_empty() {
                 recovery_losses::note_changes(cx, shared, catalog, &changes);
                 return self.catalog_lane.submit(cx, changes);
             }
-            self.must_follow_acls = false;
+            self.must_follow_rights = false;
         }
         if is_idle {
             return;
@@ -156,7 +155,7 @@ impl Following {
         super::adoptions::note_changes(cx, shared, &followed.changes);
         (self.problems, self.delayed) = (followed.problems, followed.delayed);
         let was_applied = std::mem::replace(&mut self.is_catalog_applied, followed.changes.is_empty());
-        self.must_follow_acls &= !self.is_catalog_applied;
+        self.must_follow_rights &= !self.is_catalog_applied;
         self.follows_left = if self.is_catalog_applied { 0 } else { self.follows_left - 1 };
         self.catalog_lane.submit(cx, followed.changes);
         if self.is_catalog_applied && !was_applied {

@@ -1,0 +1,43 @@
+//! What becomes of the passwords and ACLs that a link has copied when it is paused, or selects less.
+
+use access::Change;
+use access::scram::ScramMechanism;
+use protocol::metadata::links::Terms;
+use protocol::metadata::record::{ConfigResource, Fact};
+use protocol::rpc::pb::links::v1::AlterLinkRequest;
+
+use super::world::{World, terms};
+use crate::catalog::testing::patterns;
+
+const USERS: [&str; 2] = ["ann", "eve"];
+
+/// Both sites enforce ACLs, and the link has copied the passwords of `USERS`.
+fn secured() -> World {
+    let mut world = World::new();
+    for site in &mut world.sites {
+        site.cluster.set(ConfigResource::Cluster, "super.users", "User:root");
+        site.cluster.set(ConfigResource::Cluster, "authorization.enable", "true");
+    }
+    USERS.into_iter().for_each(|user| world.sites[0].cluster.set_password(user, 1));
+    world.create(&Terms { users: patterns(&USERS), ..terms() }).unwrap();
+    world.run(3_000);
+    assert!(have_same_passwords(&world));
+    world
+}
+
+fn have_same_passwords(world: &World) -> bool {
+    let [one, other] = [0, 1].map(|site| &world.sites[site].cluster.image.access.credentials);
+    USERS.into_iter().all(|user| one.of(user) == other.of(user))
+}
+
+#[test]
+fn a_paused_mirror_follows_a_changed_password_and_a_removed_user() {
+    let mut world = secured();
+    world.alter(1, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
+    world.run(3_000);
+    let removal = Change::CredentialRemoved { user: "eve".to_owned(), mechanism: ScramMechanism::Sha256 };
+    world.sites[0].cluster.apply(Fact::AccessChanged(removal));
+    world.sites[0].cluster.set_password("ann", 2);
+    world.run(3_000);
+    assert!(have_same_passwords(&world));
+}
