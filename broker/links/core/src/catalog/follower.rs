@@ -46,6 +46,8 @@ pub struct Follower {
     pub(crate) seen: Seen,
     /// Counts the comparisons, each of which may change the two above.
     pub(crate) comparisons: u64,
+    /// The terms for which the source makes its catalogs. None: the link's own.
+    source_terms: Option<Terms>,
     /// How many rounds had too many changes. Each begins elsewhere, so that topics which keep failing do not starve the others.
     full_rounds: usize,
     idle: Option<Idle>,
@@ -82,6 +84,23 @@ fn new_name<'c>(image: &MetadataImage, change: &'c Change) -> Option<&'c str> {
 }
 
 impl Follower {
+    /// Notes the terms for which the source has made its latest catalog.
+    pub(crate) fn set_source_terms(&mut self, terms: &Terms) {
+        (self.source_terms, self.idle) = (Some(terms.clone()), None);
+    }
+
+    /// The terms within which rights are compared. A catalog says nothing of groups, transactional ids and users that its source does
+    /// not select: it has a wide permission on them, but not their denials. A topic that it lacks is guarded as an unlisted one.
+    fn compared_terms(&self, image: &MetadataImage, link: &Link) -> Terms {
+        let mut terms = without_own_topics(image, &link.terms);
+        if let Some(theirs) = &self.source_terms {
+            terms.groups = terms.groups.intersection(&theirs.groups);
+            terms.transactional_ids = terms.transactional_ids.intersection(&theirs.transactional_ids);
+            terms.users = terms.users.intersection(&theirs.users);
+        }
+        terms
+    }
+
     /// Whether a new topic has to wait until the source lists its ACLs. It need not if the operator manages them here.
     fn lacks_acls(&self, image: &MetadataImage, catalog: &Catalog, name: &str, findings: &mut Findings) -> bool {
         let here = &image.access.authorizer;
@@ -96,7 +115,7 @@ impl Follower {
 
     /// The next changes of the passwords and ACLs alone.
     pub(crate) fn follow_rights(&mut self, image: &MetadataImage, link: &Link, catalog: &Catalog) -> Vec<Change> {
-        let (terms, mut findings) = (without_own_topics(image, &link.terms), Findings::default());
+        let (terms, mut findings) = (self.compared_terms(image, link), Findings::default());
         self.comparisons += 1;
         let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
         let absent = topics::unlisted(image, link, catalog);
@@ -127,7 +146,7 @@ impl Follower {
             (Findings::default(), Round::new(image, std::mem::take(&mut self.waits), now_ms));
         let mut changes = topics::changes(image, link, catalog, &mut round, &mut findings);
         topics::note_restorable(image, link, &mut round);
-        let terms = without_own_topics(image, &link.terms);
+        let terms = self.compared_terms(image, link);
         self.comparisons += 1;
         let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
         comparison.unlisted = absent;

@@ -74,6 +74,7 @@ impl Following {
         let mut deleted = deleted_topics(cx, self.catalog.as_ref());
         if catalog.is_some() || self.catalog_terms != *theirs {
             (self.catalog_terms, self.access) = (theirs.clone(), None);
+            self.follower.set_source_terms(theirs);
         }
         // The owner names them only until it hears that this catalog has arrived.
         if let Some(catalog) = catalog.as_ref().filter(|catalog| !catalog.removed_rights.is_empty()) {

@@ -4,10 +4,10 @@ use access::Change;
 use access::scram::ScramMechanism;
 use protocol::metadata::links::Terms;
 use protocol::metadata::record::{ConfigResource, Fact};
-use protocol::rpc::pb::links::v1::AlterLinkRequest;
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList};
 
 use super::world::{World, terms};
-use crate::catalog::testing::patterns;
+use crate::catalog::testing::{acl, patterns};
 
 const USERS: [&str; 2] = ["ann", "eve"];
 
@@ -40,4 +40,23 @@ fn a_paused_mirror_follows_a_changed_password_and_a_removed_user() {
     world.sites[0].cluster.set_password("ann", 2);
     world.run(3_000);
     assert!(have_same_passwords(&world));
+}
+
+#[test]
+fn what_leaves_a_link_keeps_its_denials_and_passwords_whichever_cluster_has_altered_it() {
+    let denials = ["deny eve read group shop.audit", "deny eve write transactional-id shop.audit"];
+    for site in [0, 1] {
+        let mut world = secured();
+        world.sites[0].cluster.add_acls(&["allow eve read group *", "allow eve write transactional-id *"]);
+        world.sites[0].cluster.add_acls(&denials);
+        world.run(3_000);
+        let only = |name: &str| Some(PatternList { patterns: vec![name.to_owned()] });
+        let (groups, transactional_ids, users) = (only("shop.app"), only("shop.app"), only("ann"));
+        world.alter(site, AlterLinkRequest { groups, transactional_ids, users, ..Default::default() }).unwrap();
+        world.run(5_000);
+        let mirror = &world.sites[1].cluster;
+        assert!(!mirror.link().terms.groups.matches("shop.audit"), "{site}");
+        assert!(denials.into_iter().all(|text| mirror.image.access.authorizer.acls.contains(&acl(text))), "{site}");
+        assert!(have_same_passwords(&world), "{site}");
+    }
 }
