@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 
 use super::deleted_copies;
 use super::hand_back;
+use super::is_kafka;
 use super::mirror::Mirror;
 use super::problems::{Faults, first_of, problems};
 use super::role::Role;
@@ -205,10 +206,12 @@ fn uncovered_topics(shared: &Shared, catalog: Option<&Catalog>, image: &Metadata
         topic_id(&topic.topic_id).is_ok_and(|id| !cut.covers_named(id, &topic.name))
             && link.terms.selects_topic(&topic.name)
     };
-    let mut uncovered: Vec<String> = match catalog {
-        Some(catalog) => catalog.topics.iter().filter(is_uncovered).map(|topic| shown(&topic.name)).collect(),
-        None => topics_of(image, link.id).filter(|topic| !cut.covers(topic)).map(|topic| topic.name.clone()).collect(),
-    };
+    let listed = catalog.into_iter().flat_map(|catalog| &catalog.topics);
+    let mut uncovered: Vec<String> = listed.filter(is_uncovered).map(|topic| shown(&topic.name)).collect();
+    // Kafka also takes writes for the topics that it hides from the link's login.
+    if catalog.is_none() || is_kafka(link) {
+        uncovered.extend(topics_of(image, link.id).filter(|topic| !cut.covers(topic)).map(|topic| shown(&topic.name)));
+    }
     uncovered.extend(short_copies::without_copy(shared, catalog, image, link).into_values());
     uncovered.extend(deleted_copies::discarded_topics(image, link, catalog).iter().map(|topic| topic.name.clone()));
     // The source may not have said yet which topics these patterns match.

@@ -1,4 +1,4 @@
-//! What becomes of the passwords and ACLs that a link has copied when it is paused, or selects less.
+//! What becomes of copied passwords and ACLs when a link is paused or selects less, and of its RPO when its login loses a permission.
 
 use access::Change;
 use access::scram::ScramMechanism;
@@ -7,7 +7,7 @@ use protocol::metadata::record::{ConfigResource, Fact};
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList};
 
 use super::world::{World, terms};
-use crate::catalog::testing::{acl, patterns};
+use crate::catalog::testing::{acl, id, patterns};
 
 const USERS: [&str; 2] = ["ann", "eve"];
 
@@ -59,4 +59,19 @@ fn what_leaves_a_link_keeps_its_denials_and_passwords_whichever_cluster_has_alte
         assert!(denials.into_iter().all(|text| mirror.image.access.authorizer.acls.contains(&acl(text))), "{site}");
         assert!(have_same_passwords(&world), "{site}");
     }
+}
+
+#[test]
+fn no_rpo_is_stated_while_kafkas_cuts_lack_a_topic_that_it_may_only_hide() {
+    let mut world = World::new();
+    world.is_kafka = true;
+    world.sites[0].cluster.create(id(2), "shop.stock");
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    // A coordinator that has never seen the topic in Kafka gets the same answers for a hidden one as for a deleted one.
+    world.sites[0].cluster.delete(id(2));
+    world.restart(1);
+    world.run(5_000);
+    let described = world.describe(1);
+    assert!(described.rpo_ms.is_none() && described.partial_rpo_ms.is_some(), "{described:?}");
 }
