@@ -23,8 +23,8 @@ pub(super) struct CompactionState {
     /// The task of the last compaction. If the next task would be the same, the last one made no progress, because a
     /// transaction in its range ends beyond it.
     tried: Option<Task>,
-    /// None until the page has been read.
-    pub(super) flaws: KnownFlaws,
+    /// None until something asks for them, so that other logs need no memory for them.
+    pub(super) flaws: Option<Box<KnownFlaws>>,
     /// Since when health is told of the lost values in `flaws`.
     pub(super) loss_noted_since: Option<Millis>,
 }
@@ -113,7 +113,7 @@ impl Partition {
             keys_bytes: transport::memory::share(log::limits::COMPACTION_KEYS_BYTES),
         };
         self.replica.will_compact(plan.upto);
-        let prepared = self.data.allow_compaction().and_then(|()| self.log.store_basis(self.replica.basis()));
+        let prepared = self.data.allow_compaction().and_then(|()| self.store_basis());
         match prepared.and_then(|()| self.log.compaction(plan.upto, rules)) {
             Ok(compaction) => {
                 let running = Running { removes_upto: replicated, config, task: self.task(&plan), has_read_all: false };

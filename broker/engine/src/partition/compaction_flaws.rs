@@ -1,8 +1,11 @@
 //! Where a compacted log does not hold just the latest value of each key: a batch that compaction has to skip, or values that it has
 //! removed for the sake of records which were then given up. A page keeps both for health, since no later compaction may find them again.
+//!
+//! Invariant: until the note about lost values is durable, the log keeps the stored basis that shows the loss, and no follower copies the
+//! new edition. So after a restart this replica finds the loss again, or one that still has its own values leads.
 
 use log::LogError;
-use protocol::ids::{LeaderEpoch, Millis};
+use protocol::ids::Millis;
 use serde::{Deserialize, Serialize};
 
 use super::Partition;
@@ -10,7 +13,6 @@ use super::io::PartitionIo;
 use super::notices::{Kind, Notice};
 use super::set_aside::Label;
 use crate::limits::LOSS_NOTED_MS;
-use broker_replica::RoleName;
 
 /// Another format would need another name.
 const PAGE: &str = "flaws";
@@ -23,58 +25,99 @@ pub(super) struct Flaws {
     edition: Option<(u32, u64, Label)>,
 }
 
-/// The flaws that are known, and those in the page.
-pub(super) type KnownFlaws = Option<Box<(Flaws, Flaws)>>;
+#[derive(Debug, Default)]
+pub(super) struct KnownFlaws {
+    current: Flaws,
+    /// Those in the page. None until it has been read.
+    stored: Option<Flaws>,
+}
 
 impl Partition {
-    fn flaws(&mut self) -> &mut (Flaws, Flaws) {
-        self.compaction.flaws.get_or_insert_with(|| {
-            let page = self.log.load_durable_page(PAGE).unwrap_or_else(|error| {
-                tracing::warn!(partition = %self.at, %error, "what compaction has skipped is not known until it runs again");
+    fn flaws(&mut self) -> &mut KnownFlaws {
+        self.compaction.flaws.get_or_insert_default()
+    }
+
+    /// Reads the page once. Fails only for want of something, so that a later call can still find the note.
+    fn load_flaws(&mut self) -> Result<(), LogError> {
+        if self.flaws().stored.is_some() {
+            return Ok(());
+        }
+        let page = match self.log.load_durable_page(PAGE) {
+            Err(error) if error.shortage().is_some() => return Err(error),
+            other => other.unwrap_or_else(|error| {
+                tracing::warn!(partition = %self.at, %error, "what compaction has skipped or lost is not known");
                 None
-            });
-            let stored: Flaws = page.and_then(|page| postcard::from_bytes(&page).ok()).unwrap_or_default();
-            Box::new((stored, stored))
-        })
+            }),
+        };
+        let stored: Flaws = page.and_then(|page| postcard::from_bytes(&page).ok()).unwrap_or_default();
+        let flaws = self.flaws();
+        let Flaws { skipped, edition } = flaws.current;
+        flaws.current = Flaws { skipped: skipped.or(stored.skipped), edition: edition.or(stored.edition) };
+        flaws.stored = Some(stored);
+        Ok(())
+    }
+
+    /// Stores what has changed.
+    fn store_flaws(&mut self) -> Result<(), LogError> {
+        self.load_flaws()?;
+        let current = self.flaws().current;
+        if self.flaws().stored != Some(current) {
+            self.log.store_durable_page(PAGE, &postcard::to_vec(&current).expect("plain numbers always serialise"))?;
+            self.flaws().stored = Some(current);
+        }
+        Ok(())
+    }
+
+    /// Whether a restart would forget the note about lost values.
+    pub(super) fn has_unsaved_loss(&self) -> bool {
+        let number = |flaws: Flaws| flaws.edition.map(|(edition, ..)| edition);
+        self.compaction.flaws.as_ref().is_some_and(|flaws| number(flaws.current) != flaws.stored.and_then(number))
+    }
+
+    /// Stores the replica's basis, but not before the note about a loss that the old one shows. Fails on disk errors and with `DiskFull`.
+    pub(super) fn store_basis(&mut self) -> Result<(), LogError> {
+        if self.has_unsaved_loss() {
+            self.store_flaws().map_err(|error| match error.shortage() {
+                Some(shortage) => LogError::DiskFull { shortage, path: self.log.dir().to_owned(), wanted: 0 },
+                None => error,
+            })?;
+        }
+        self.log.store_basis(self.replica.basis())
     }
 
     /// A compaction has skipped the batch at this offset, or has read the whole log without skipping one.
     pub(super) fn note_skipped(&mut self, offset: Option<u64>) {
         let skipped = offset.and_then(|offset| Some((offset, self.log.epochs().epoch_at(offset)?)));
-        if std::mem::replace(&mut self.flaws().0.skipped, skipped) != skipped && skipped.is_some() {
+        // A page that is read later may name a batch that is no longer skipped, until the next compaction.
+        self.load_flaws().ok();
+        if std::mem::replace(&mut self.flaws().current.skipped, skipped) != skipped && skipped.is_some() {
             let what = "compaction keeps a batch that it cannot read, and all tombstones behind it";
             tracing::warn!(partition = %self.at, offset, "{what}");
         }
     }
 
-    /// Notes an edition that this leader has begun after a loss, and stores what has changed. On a full disk, a later call tries again.
-    pub(crate) fn keep_flaws(&mut self, out: &mut dyn PartitionIo) {
+    /// This replica has just begun an edition because it lacked its basis.
+    pub(super) fn note_loss(&mut self, out: &mut dyn PartitionIo) {
         let basis = self.replica.basis();
-        if self.dead || basis.end == 0 {
-            return;
-        }
-        let has_begun = self.replica.edition_of_loss() == Some(basis.edition)
-            && self.replica.role() == RoleName::Leader(LeaderEpoch(basis.edition));
-        let (flaws, stored) = self.flaws();
-        let is_new = has_begun && flaws.edition.is_none_or(|(edition, ..)| edition != basis.edition);
-        if is_new {
-            flaws.edition = Some((basis.edition, basis.end, Label::today(out.wall_ms())));
-        }
-        let changed = (flaws != stored).then_some(*flaws);
-        if is_new {
-            self.compaction.loss_noted_since = None;
-        }
-        let Some(flaws) = changed else { return };
-        match self.log.store_durable_page(PAGE, &postcard::to_vec(&flaws).expect("plain numbers always serialise")) {
-            Ok(()) => self.flaws().1 = flaws,
-            Err(LogError::DiskFull { .. }) => {}
-            Err(error) => self.fail("storing what compaction has skipped", &error, out),
+        self.flaws().current.edition = Some((basis.edition, basis.end, Label::today(out.wall_ms())));
+        self.compaction.loss_noted_since = None;
+        self.keep_flaws(out);
+    }
+
+    /// Stores what has changed. On a full disk, a later call tries again.
+    pub(crate) fn keep_flaws(&mut self, out: &mut dyn PartitionIo) {
+        if !self.dead
+            && self.compaction.flaws.is_some()
+            && let Err(error) = self.store_flaws()
+            && error.shortage().is_none()
+        {
+            self.fail("storing what compaction has skipped or lost", &error, out);
         }
     }
 
     /// Ends the note about lost values once its day is past. That may come from a wrong clock, so this process must have shown it for a day, too.
     fn end_note_if_due(&mut self, wall_ms: i64, now: Millis) {
-        let edition = self.compaction.flaws.as_mut().and_then(|flaws| flaws.0.edition.as_mut());
+        let edition = self.compaction.flaws.as_mut().and_then(|flaws| flaws.current.edition.as_mut());
         let Some((.., day)) = edition else { return };
         let since = *self.compaction.loss_noted_since.get_or_insert(now);
         if now >= since + LOSS_NOTED_MS && !day.is_recent(wall_ms) {
@@ -84,8 +127,10 @@ impl Partition {
 
     /// What health has to say. A skipped batch counts for as long as the log has it.
     pub(crate) fn compaction_notices(&mut self, wall_ms: i64, now: Millis) -> impl Iterator<Item = Notice> + use<> {
+        // If this fails, the next call tries again.
+        self.load_flaws().ok();
         self.end_note_if_due(wall_ms, now);
-        let Flaws { skipped, edition } = self.compaction.flaws.as_ref().map(|flaws| flaws.0).unwrap_or_default();
+        let Flaws { skipped, edition } = self.flaws().current;
         let (log, at) = (&self.log, self.at);
         let is_there = |(offset, epoch): &(u64, u32)| {
             (log.start_offset()..log.end_offset()).contains(offset) && log.epochs().epoch_at(*offset) == Some(*epoch)

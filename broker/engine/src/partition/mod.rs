@@ -277,11 +277,15 @@ impl Partition {
         }
         self.snapshot.step(&input, &payload);
         self.payload = payload;
-        let edition_of_loss = self.replica.edition_of_loss();
         let mut next = Some(input);
         while let Some(input) = next.take() {
+            let earlier_loss = self.replica.edition_of_loss();
             self.replica.step(input, now, &mut self.scratch);
             self.effects.extend(self.scratch.drain(..));
+            // Before the effects, since an append stores the new basis.
+            if self.replica.edition_of_loss().is_some_and(|edition| Some(edition) != earlier_loss) {
+                self.note_loss(out);
+            }
             while let Some(effect) = self.effects.pop_front() {
                 match self.run(effect, now, out) {
                     Ok(Some(result)) => next = Some(result),
@@ -292,10 +296,6 @@ impl Partition {
         }
         self.payload.clear();
         self.stamped = None;
-        if self.replica.edition_of_loss() != edition_of_loss {
-            // Once the next append has stored the new basis, a restart would find no sign of the loss.
-            self.keep_flaws(out);
-        }
         self.release_answers(now, out);
         if self.replaces_lost_log && self.replica.has_joined_isr() {
             self.register_replacement(out);

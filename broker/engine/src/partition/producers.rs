@@ -360,7 +360,7 @@ impl Partition {
     /// and with `DiskFull`. The batches must then not be appended, because a start assumes that a log without these
     /// files has no such batches. The same goes for a new basis.
     pub(super) fn ensure_snapshot(&mut self, needs: Needs) -> Result<(), LogError> {
-        self.log.store_basis(self.replica.basis())?;
+        self.store_basis()?;
         if needs > Needs::Nothing && !self.log.has_producer_snapshot() {
             self.store_snapshot()?;
         }
@@ -437,7 +437,7 @@ impl Partition {
         if self.snapshot.is_void {
             return Ok(());
         }
-        match self.log.store_basis(self.replica.basis()) {
+        match self.store_basis() {
             Err(LogError::DiskFull { .. }) => {}
             other => other?,
         }

@@ -235,6 +235,13 @@ impl Partition {
             if matches!(pump.flow, Flow::Short | Flow::Prefetching) {
                 return;
             }
+            if self.has_unsaved_loss() {
+                if pump.flow != Flow::Retried {
+                    tracing::warn!(partition = %self.at, %follower, "a follower waits until the note about lost values is stored");
+                }
+                self.pumps.pumps.insert(key, Pump { flow: Flow::Short, ..pump });
+                return;
+            }
             let copying = self.replica.is_copying(follower);
             let Some(room) = self.room_for(to, pump, out) else { return };
             if copying && !out.may_copy(to, now.at) {

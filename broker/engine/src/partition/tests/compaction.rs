@@ -362,6 +362,17 @@ fn after_a_rewind_below_a_compaction_all_replicas_have_the_leaders_values() {
 
 #[test]
 fn lost_values_are_reported_although_the_leader_restarts_before_any_housekeeping() {
+    let mut trio = before_a_loss();
+    trio.rewind_to(RewindTo::End(2));
+    trio.wait(1_000);
+    trio.with(1, |p, _, _| p.log.store_basis(p.replica.basis())).expect("room");
+    trio.lead(2);
+    trio.power_cycle(1);
+    assert_eq!(trio.notices(1), [notices::Kind::ValuesLost]);
+}
+
+/// Broker 1 leads, and is about to lose the only value that it has of a key.
+fn before_a_loss() -> Trio {
     let mut trio = Trio::compacted();
     for (key, value) in [("key", "old"), ("other", "kept"), ("key", "lost")] {
         trio.put(key, Some(value));
@@ -369,11 +380,52 @@ fn lost_values_are_reported_although_the_leader_restarts_before_any_housekeeping
     trio.finalize_segment();
     trio.compact(1, 0);
     trio.lead(1);
+    trio
+}
+
+/// Makes this operation on broker 1's page of flaws fail with an error of the operating system.
+fn refuse_flaws(trio: &Trio, op: Op, code: i32) {
+    trio.nodes[&BrokerId(1)].storage.set_hook(Some(Box::new(move |call: &Call<'_>| {
+        let is_refused = call.op == op && call.path.to_string_lossy().contains("flaws");
+        is_refused.then(|| Fault::Fail(std::io::Error::from_raw_os_error(code)))
+    })));
+}
+
+#[test]
+fn an_edition_is_neither_stored_nor_copied_while_a_full_disk_refuses_the_note_about_lost_values() {
+    let mut trio = before_a_loss();
+    refuse_flaws(&trio, Op::Create, 28);
     trio.rewind_to(RewindTo::End(2));
     trio.wait(1_000);
-    trio.with(1, |p, _, _| p.log.store_basis(p.replica.basis())).expect("room");
+    trio.with(1, |p, _, _| p.renew_copy()).expect("a full disk is no error");
+    assert!(trio.with(1, |p, _, _| p.log.basis() != p.replica.basis()), "a restart would find the loss again");
+    let has_copied = |id: &u32| trio.log(*id).1 == 2 && !trio.values(*id).contains_key("key");
+    assert_eq!([2, 3].into_iter().find(has_copied), None);
+    assert_eq!(trio.notices(1), [notices::Kind::ValuesLost]);
+
+    trio.nodes[&BrokerId(1)].storage.set_hook(None);
+    trio.with(1, |p, _, out| {
+        p.keep_flaws(out);
+        p.retry_flush()
+    });
+    trio.settle();
+    trio.wait(2_000);
+    trio.assert_same_values();
     trio.lead(2);
     trio.power_cycle(1);
+    assert_eq!(trio.notices(1), [notices::Kind::ValuesLost]);
+}
+
+#[test]
+fn the_note_about_lost_values_outlasts_a_start_that_is_short_of_descriptors() {
+    let mut trio = before_a_loss();
+    trio.rewind_to(RewindTo::End(2));
+    trio.wait(1_000);
+    trio.lead(2);
+    trio.power_cycle(1);
+    refuse_flaws(&trio, Op::Open, 24);
+    assert_eq!(trio.notices(1), []);
+    trio.nodes[&BrokerId(1)].storage.set_hook(None);
     assert_eq!(trio.notices(1), [notices::Kind::ValuesLost]);
 }
 
