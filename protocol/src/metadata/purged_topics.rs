@@ -34,6 +34,11 @@ impl MetadataImage {
         !is_present && !is_remembered() && self.purges_of(topic).next().is_some()
     }
 
+    /// Whether this image has neither the partition nor a purge of its topic.
+    pub fn has_no_trace_of(&self, at: TopicPartition) -> bool {
+        self.topics.partition(at).is_none() && self.purges_of(at.topic).next().is_none()
+    }
+
     /// How far the leader epoch of the first topic with this id has got above the [`epoch_floor`], which no recovery lessens. 0 if that
     /// is not known.
     pub fn elections_of(&self, at: TopicPartition) -> u32 {

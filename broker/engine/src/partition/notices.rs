@@ -69,7 +69,7 @@ fn kind_of(name: &str, at: TopicPartition, image: &MetadataImage) -> Kind {
     match topic.partition(at.partition) {
         _ if !topic.is_live() && topic.is_restorable() => Kind::TopicDeleted,
         _ if !topic.is_live() => Kind::TopicPurged,
-        // A recovery has lost the partition itself.
+        // The controllers have lost the partition itself.
         None => Kind::Lacking,
         Some(state) if state.leader.is_none() && name.ends_with(DAMAGED) => Kind::Damaged,
         Some(_) => Kind::AwaitsLeader,

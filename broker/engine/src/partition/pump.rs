@@ -34,7 +34,8 @@ struct Pump {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Free,
-    /// No file descriptor was available for the read, or the log is being mended. The next attempt waits for [`Partition::retry_flush`].
+    /// No file descriptor was available for the read, the log is being mended, or a note about lost values is not stored yet. The next
+    /// attempt waits for [`Partition::retry_flush`].
     Short,
     Retried,
     /// Another thread is bringing the next batches from the disk.

@@ -98,7 +98,7 @@ impl LogNotice {
                 if_needed,
             ),
             Reported::TopicUnknown => (
-                "the cluster does not know their topic, which was either purged, or created where a recovery has lost it",
+                "the controllers know neither their topic nor its purge: they have lost it in a recovery or by going back, or have forgotten the purge",
                 "no live topic lacks them",
                 if_needed,
             ),

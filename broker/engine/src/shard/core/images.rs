@@ -243,7 +243,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             return view.may_lack(agreed) || view.predates_unclean(agreed);
         }
         // Controllers that were set back begin no new incarnation, so no age shows that they have lost a topic.
-        if created.is_some_and(|ms| self.image.has_purged_only_others(at.topic, ms)) {
+        if self.is_unaccounted_for(at) || created.is_some_and(|ms| self.image.has_purged_only_others(at.topic, ms)) {
             return true;
         }
         let lost_below = age::lost_below(&self.image.cluster);

@@ -3,6 +3,7 @@
 use super::*;
 use crate::partition::notices::{Kind, of_set_aside};
 use crate::partition::set_aside::{acknowledged, dismiss};
+use crate::testing::brokers;
 use broker_replica::producers::Producers;
 use protocol::ids::LinkId;
 use protocol::limits::{LINK_EPOCH_GAP, RECOVERY_GAP};
@@ -414,4 +415,53 @@ fn controllers_that_were_set_back_to_a_purge_do_not_delete_the_topic_that_a_link
         take(&mut core, without_topic(image.clone(), true));
         assert_eq!((reported(&core), core.data.removed().expect("lists").len()), expected);
     }
+}
+
+/// A shard that has run at this `metadata.version`, and then finds a log of this partition.
+fn returning_from(version: u16, at: TopicPartition) -> Core {
+    let (mut core, mut earlier) = (core(&MemStorage::new()), brokers());
+    earlier.cluster.metadata_version = version;
+    take(&mut core, earlier);
+    core.run_housekeeping(NOW);
+    find(&mut core, at);
+    core
+}
+
+#[test]
+fn a_log_is_reported_if_the_controllers_know_neither_its_partition_nor_a_purge_that_they_would_remember() {
+    let since = Feature::PurgedTopics.since();
+    let mut before_upgrade = image();
+    before_upgrade.cluster.metadata_version = since - 1;
+    for (version, at, image, expected) in [
+        (since, at(12, 0), image(), Some(Kind::TopicUnknown)),
+        (since, at(12, 0), before_upgrade, Some(Kind::TopicUnknown)),
+        (since, at(10, 9), image(), Some(Kind::Lacking)),
+        // The broker has missed a move, a purge, or a purge and the upgrade after it.
+        (since, at(10, 1), image(), None),
+        (since, alone(), without_topic(image(), true), None),
+        (since - 1, alone(), without_topic(image(), false), None),
+    ] {
+        let mut core = returning_from(version, at);
+        take(&mut core, image);
+        assert_eq!(noticed(&core).pop().map(|(kind, _)| kind), expected, "{at} from version {version}");
+    }
+}
+
+#[test]
+fn a_log_from_before_the_upgrade_is_not_reported_because_another_shard_was_faster() {
+    let mut core = core(&MemStorage::new());
+    take(&mut core, image());
+    find(&mut core, at(12, 0));
+    core.run_housekeeping(NOW);
+    core.plan_everything(NOW);
+    assert_eq!((reported(&core), core.data.strays().expect("lists").len()), (0, 1));
+}
+
+#[test]
+fn purges_are_not_expected_of_controllers_that_stay_below_the_version_that_remembers_them() {
+    let (mut core, mut older) = (returning_from(Feature::PurgedTopics.since(), alone()), image());
+    older.cluster.metadata_version = Feature::PurgedTopics.since() - 1;
+    take(&mut core, older.clone());
+    core.run_housekeeping(NOW);
+    assert_eq!(lose_topic(&mut core, older, true), (0, 1));
 }
