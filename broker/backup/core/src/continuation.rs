@@ -2,7 +2,7 @@
 //!
 //! A copy is read piece by piece, from whichever replica leads, while retention and compaction go on. Invariant: the pieces fit together.
 //! They are of one history and have no gap, and no piece has a value whose tombstone a later piece lacks. Nor has one a record
-//! of a transaction whose marker a salvage has lost.
+//! of a transaction whose marker a salvage has lost, or a [hole](holes) where the log has records.
 
 use protocol::batch::Sample;
 use protocol::extract::{Extract, Position};
@@ -10,6 +10,7 @@ use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{Restart, RestartCause, Rewound};
 
 use crate::digest::{self, Comparison};
+use crate::holes;
 use crate::proven::is_anchored;
 
 /// What to look for in the log before [`restart`] can decide.
@@ -30,33 +31,51 @@ pub(crate) fn heed_rewind(copy: &pb::Copy, rewound: Rewound, log: &mut Extract) 
     }
 }
 
+/// Whether the log has the position of one of the [`checks`].
+fn has(log: &Extract, check: usize, position: pb::Position) -> bool {
+    position.epoch.is_none() || log.agrees.get(check) == Some(&true)
+}
+
+/// A salvaged log knows nothing of a transaction that lay in a hole, and a copy does not know which are open at its end or that of
+/// its index. The producer's next marker would commit them. The reverse holds if a replica that has missed the salvage is elected.
+fn may_lack_marker(copy: &pb::Copy, log: &Extract) -> bool {
+    log.salvaged_in != copy.salvaged_in && !copy.has_no_transactions
+}
+
 /// None if the log, which was asked for the [`checks`], continues the copy.
 pub(crate) fn restart(copy: &pb::Copy, log: &Extract) -> Option<Restart> {
-    let [stored, horizon, sealed] = [copy.stored, copy.horizon, copy.sealed].map(Option::unwrap_or_default);
-    let has = |check: usize, position: pb::Position| position.epoch.is_none() || log.agrees.get(check) == Some(&true);
+    let [stored, horizon] = [copy.stored, copy.horizon].map(Option::unwrap_or_default);
     // Without an epoch the copy is empty. It then follows the log start in either direction.
     let is_overtaken = stored.offset < log.log_start || (stored.epoch.is_none() && stored.offset != log.log_start);
-    let lacked = [(0, stored), (1, horizon)].into_iter().filter(|(check, position)| !has(*check, *position));
-    // A salvaged log knows nothing of a transaction that lay in a hole, and a copy does not know which are open at its end or that of
-    // its index. The producer's next marker would commit them. The reverse holds if a replica that has missed the salvage is elected.
-    let may_lack_marker = log.salvaged_in != copy.salvaged_in && !copy.has_no_transactions;
+    let lacked = [(0, stored), (1, horizon)].into_iter().filter(|(check, position)| !has(log, *check, *position));
     let cause = if is_overtaken {
         RestartCause::Overtaken
     } else if let Some(furthest) = lacked.map(|(_, position)| position.offset).max() {
         // A log cannot be sure of what was before its start, so a difference there does not prove that it has gone back.
         if furthest <= log.log_start { RestartCause::Overtaken } else { RestartCause::Diverged }
-    } else if may_lack_marker || !shows_deletions(copy.forgotten, log, stored.offset) {
+    } else if may_lack_marker(copy, log) || !shows_deletions(copy.forgotten, log, stored.offset) {
         RestartCause::Forgotten
     } else {
         return None;
     };
+    Some(restart_for(cause, copy, log))
+}
+
+fn restart_for(cause: RestartCause, copy: &pb::Copy, log: &Extract) -> Restart {
+    let [horizon, sealed] = [copy.horizon, copy.sealed].map(Option::unwrap_or_default);
     let keeps_index = copy.index.is_some()
-        && !may_lack_marker
-        && has(2, sealed)
+        && !may_lack_marker(copy, log)
+        && has(log, 2, sealed)
         && log.log_start <= sealed.offset
         && horizon.offset <= sealed.offset
         && shows_deletions(copy.forgotten, log, sealed.offset);
-    Some(Restart { cause: cause.into(), keeps_index, log_start: log.log_start, forgotten: log.forgotten })
+    Restart { cause: cause.into(), keeps_index, log_start: log.log_start, forgotten: log.forgotten }
+}
+
+/// For a log that has records at `filled`, where the copy has a hole. `found` is the restart that is due for other reasons.
+pub(crate) fn restart_filled(copy: &pb::Copy, log: &Extract, found: Option<Restart>, filled: u64) -> Restart {
+    let found = found.unwrap_or_else(|| restart_for(RestartCause::Forgotten, copy, log));
+    Restart { keeps_index: found.keeps_index && archive::tail_base(copy) <= filled, ..found }
 }
 
 /// Like [`restart`], if the log does not have the copy's unanchored batches as they were uploaded.
@@ -98,6 +117,7 @@ pub(crate) fn restarted(copy: &pb::Copy, restart: &Restart) -> pb::Copy {
             stored: copy.sealed,
             fingerprint: None,
             unanchored: copy.unanchored.filter(|all| all.base < sealed).map(|all| digest::unknown(all.base, sealed)),
+            holes: holes::below(&copy.holes, sealed),
             tail_since: 0,
             tail_bytes: 0,
             tail_began_ms: 0,

@@ -15,6 +15,7 @@ use std::mem;
 
 use crate::continuation::{add_prefixes, empty, later, restarted};
 use crate::digest;
+use crate::holes;
 use crate::proven::go_back;
 use crate::repack::RepackedTail;
 
@@ -243,8 +244,7 @@ impl Entry {
         (self.is_checked, self.leader_epoch, self.rewinds) = (true, report.leader_epoch, report.rewinds);
         (self.log_bytes, self.log_deduplicated, self.is_created_again) = (report.log_bytes, report.deduplicated, false);
         (self.compared, self.predates_recovery, self.copy.salvaged_in) = (None, false, report.salvaged_in);
-        // A later leader may name no salvage, but the uploaded holes stay. Beginning again could cost the only copy of records: that
-        // leader may have the same holes, and have lost their number under release 0.3.
+        // A later leader may have the same holes, and have lost their number under release 0.3.
         self.copy.may_have_holes |= report.salvaged_in > 0;
         let Some(last) = report.places.last() else {
             return if was_current { Taken::Nothing } else { Taken::Progress };
@@ -256,6 +256,7 @@ impl Entry {
         self.anchoring = self.anchoring.zip(report.digest).map(|(so_far, next)| digest::joined(so_far, next));
         add_prefixes(&mut self.copy.producer_prefixes, report.producer_prefixes);
         self.copy.has_no_transactions &= report.has_no_transactions;
+        holes::add(&mut self.copy.holes, holes::below(&report.holes, last.end));
         self.copy.horizon = later(self.copy.horizon, report.horizon);
         self.copy.tail_bytes += report.places.iter().map(|place| u64::from(place.length)).sum::<u64>();
         if report.has_own_packs {
@@ -326,6 +327,7 @@ impl Entry {
         (copy.first, copy.horizon) = (copy.first.max(sealed.first), later(copy.horizon, sealed.horizon));
         (copy.tail_since, copy.tail_began_ms) = (cut + 1, elapsed_ms);
         copy.tail_bytes = copy.tail_bytes.saturating_sub(ordered.tail_bytes);
+        holes::add(&mut copy.holes, sealed.holes);
         self.unsealed = None;
     }
 
@@ -367,6 +369,8 @@ impl Entry {
         if tail_base(copy) <= self.start {
             (copy.first, copy.index, copy.sealed_bytes) = (tail_base(copy), None, 0);
         }
+        let first = copy.first;
+        copy.holes.retain(|hole| hole.end > first);
     }
 
     /// The row for cut `number`, with the places that have come since the cut before. None if that cut's row still holds, and the

@@ -54,6 +54,10 @@ pub const RELOAD_MS_MAX: Millis = 30_000;
 /// Every broker is told all its keeps this often, ms, in case one has not reached a replica.
 pub const ALL_KEEPS_MS: Millis = 60_000;
 
+/// A copy tells this many holes apart, since its row in every cut has them. The last one then stands for all later ones too, with the
+/// records between them, so the copy begins again in any log that has to be searched for them.
+pub const HOLES_MAX: usize = 16;
+
 /// After `quorum recover`, the next cut of the earlier incarnation has to be overdue by this long, ms, before the archivist
 /// writes its own. That covers [`CUT_WAIT_MS`] and the default interval, so by default it holds whatever the clocks show.
 pub const RECOVERY_QUIET_MS: Millis = 10_000;

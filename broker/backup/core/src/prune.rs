@@ -54,7 +54,7 @@ impl Pruning<'_> {
         if outdated.is_empty() && copy.first >= self.start {
             is_whole?;
             let (index, first, sealed_bytes) = (copy.index.clone(), copy.first, copy.sealed_bytes);
-            return Ok(Sealed { index, first, sealed_bytes, horizon: None, is_pruned });
+            return Ok(Sealed { index, first, sealed_bytes, is_pruned, ..Sealed::default() });
         }
         self.replace_packs(places, &outdated).await?;
         if let Some(index) = oldest.filter(|_| !outdated.is_empty()) {

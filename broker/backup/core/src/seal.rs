@@ -70,6 +70,7 @@ impl<'a> Order<'a> {
             pack: leader.archive.new_pack(round),
             places: Vec::new(),
             horizon: None,
+            holes: Vec::new(),
             is_anew,
             has_met_hole: false,
         }
@@ -214,6 +215,7 @@ struct Run<'a> {
     pack: PackWriter,
     places: Vec<pb::Place>,
     horizon: Option<pb::Position>,
+    holes: Vec<pb::Hole>,
     /// It keeps nothing of the copy, so it may pass holes.
     is_anew: bool,
     /// It reads no further.
@@ -256,6 +258,9 @@ impl Run<'_> {
             }
             self.horizon = later(self.horizon, horizon_of(&log, self.offset));
             self.has_met_hole = !self.is_anew && holes::is_among(self.leader, self.at, &log.batches).await?;
+            if log.salvaged_in > 0 {
+                holes::add(&mut self.holes, holes::gaps(&log.batches, self.offset));
+            }
             self.add(&log.batches).await?;
         }
         Ok(())
@@ -278,7 +283,7 @@ impl Run<'_> {
         aborted: Vec<pb::AbortedTransaction>,
         mut earlier: Vec<pb::Stretch>,
     ) -> Result<Sealed, ApiError> {
-        let Self { leader, round, at, pack, places, horizon, start, offset, .. } = self;
+        let Self { leader, round, at, pack, places, horizon, holes, start, offset, .. } = self;
         assert!(places.windows(2).all(|pair| pair[0].end == pair[1].base), "a sealed stretch has no gap");
         if offset != end {
             return Err(changed());
@@ -286,6 +291,6 @@ impl Run<'_> {
         leader.archive.write_pack(pack).await?;
         earlier.retain(|stretch| stretch.end > start);
         let index = pb::Index { topic_id: topic_id_bytes(at.topic), partition: at.partition, places, aborted, earlier };
-        Ok(Sealed { horizon, ..finish(leader, round, &index).await? })
+        Ok(Sealed { horizon, holes, ..finish(leader, round, &index).await? })
     }
 }

@@ -19,7 +19,7 @@ use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::cluster::ClusterImage;
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archive::v1 as pb;
-use protocol::rpc::pb::archivist::v1::{PartitionUpload, PartitionUploaded, Rewound, Upload, Uploaded};
+use protocol::rpc::pb::archivist::v1::{PartitionUpload, PartitionUploaded, Restart, Rewound, Upload, Uploaded};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -27,10 +27,11 @@ use std::mem;
 use std::task::{Context, Poll};
 
 use crate::continuation::{
-    add_prefixes, checks, has_other_batch, heed_rewind, horizon_of, is_same_log, later, restart, restart_unanchored,
-    restarted, shows_deletions,
+    add_prefixes, checks, has_other_batch, heed_rewind, horizon_of, is_same_log, later, restart, restart_filled,
+    restart_unanchored, restarted, shows_deletions,
 };
 use crate::digest::{self, Comparison};
+use crate::holes;
 use crate::leader::Leader;
 use crate::limits::{ERRORS_EXPLAINED_MAX, PACKS_IN_MEMORY, PLACES_MAX, READ_PARTITIONS_MAX, SPREAD_READ_BYTES};
 use crate::pace::Pace;
@@ -128,6 +129,8 @@ struct Part {
     compared_in: Option<u32>,
     rewound: Option<Rewound>,
     comparison: Option<Comparison>,
+    /// The first offset at which the log of the latest answer has records, and the copy a hole.
+    filled: Option<u64>,
     /// It differs from the log, and a later order has to find out how much of it stays.
     is_postponed: bool,
     /// Of all that was read, after each read. A pack has whole reads.
@@ -158,6 +161,7 @@ impl Part {
             compared_in,
             rewound,
             comparison,
+            filled: None,
             is_postponed: false,
             digests: Vec::new(),
             read_to,
@@ -204,6 +208,26 @@ impl Part {
         ExtractRequest { at: self.at, from, upto, max_bytes, checks, with_aborted: false }
     }
 
+    /// Whether the log has to be read where the copy has holes, before this answer is taken.
+    fn doubts_holes(&self, log: &Extract) -> bool {
+        self.checked.is_none() && self.compared_in != Some(log.leader_epoch.0) && holes::may_be_filled(&self.copy, log)
+    }
+
+    /// Passes the answer on, unless the log cannot be read there.
+    async fn search_holes(&mut self, leader: Leader<'_>, log: Extract) -> Result<Extract, ApiError> {
+        self.filled = holes::first_filled(leader, self.at, &self.copy.holes, &log).await?;
+        Ok(log)
+    }
+
+    /// None if the log continues the copy.
+    fn restart(&self, log: &Extract) -> Option<Restart> {
+        let found = match self.comparison.filter(Comparison::differs) {
+            Some(comparison) => restart_unanchored(&self.copy, log, comparison),
+            None => restart(&self.copy, log),
+        };
+        self.filled.map(|filled| restart_filled(&self.copy, log, found, filled)).or(found)
+    }
+
     /// Takes the answer to [`Self::request`]. Returns whether the partition has come any further.
     fn take(&mut self, answer: Result<Extract, ApiError>) -> bool {
         answer.and_then(|log| self.take_extract(log)).unwrap_or_else(|error| {
@@ -244,10 +268,7 @@ impl Part {
             // the log's end, so one would always be due.
             report.deduplicated = log.deduplicated.max(log.forgotten.min(log.high_watermark));
             (report.salvaged_in, report.compared) = (log.salvaged_in, None);
-            report.restart = match self.comparison.filter(Comparison::differs) {
-                Some(comparison) => restart_unanchored(&self.copy, &log, comparison),
-                None => restart(&self.copy, &log),
-            };
+            self.report.restart = self.restart(&log);
             self.checked = Some(log);
             if let Some(restart) = self.report.restart {
                 self.copy = restarted(&self.copy, &restart);
@@ -264,6 +285,9 @@ impl Part {
             for header in batch::batches(&batches).filter_map(|one| batch::Header::parse(&one.ok()?).ok()) {
                 add_prefixes(&mut self.report.producer_prefixes, ClusterImage::prefix_of(header.producer_id));
                 self.report.has_no_transactions &= !header.attributes.is_transactional();
+            }
+            if self.report.salvaged_in > 0 {
+                holes::add(&mut self.report.holes, holes::gaps(&batches, self.read_to));
             }
             let so_far = self.digests.last().copied().unwrap_or(digest::empty(self.read_to));
             self.digests.push(digest::extended(so_far, &batches));
@@ -416,6 +440,13 @@ impl Run<'_> {
         for (index, answer) in group.iter().zip(answers) {
             let part = &mut self.parts[*index];
             let (from, bytes) = (part.read_to, answer.as_ref().map_or(0, |log| log.batches.len()));
+            part.filled = None;
+            let answer = match answer {
+                Ok(log) if part.doubts_holes(&log) => {
+                    self.writes.during(Box::pin(part.search_holes(self.leader, log))).await
+                }
+                other => other,
+            };
             served += usize::from(part.take(answer));
             self.pace.count(part.read_to.saturating_sub(from), bytes);
         }

@@ -13,7 +13,8 @@ use std::ops::Range;
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
 use crate::continuation::{restart, restarted};
 use crate::entry::Entry;
-use crate::limits::REWRITE_SEAL_PERIODS;
+use crate::holes;
+use crate::limits::{HOLES_MAX, REWRITE_SEAL_PERIODS};
 
 const SEAL_MS: u64 = 8 * INTERVAL_MS;
 
@@ -38,6 +39,13 @@ fn salvage(world: &mut World, lost: Range<u64>) {
     world.elect(0, true);
     let log = world.log(0);
     (log.lost, log.salvaged_in) = (lost, log.leader_epoch);
+}
+
+/// Elects a replica whose log differs only in its hole.
+fn replace_leader(world: &mut World, lost: Range<u64>, salvaged_in: u32) {
+    world.elect(0, true);
+    let log = world.log(0);
+    (log.lost, log.salvaged_in) = (lost, salvaged_in);
 }
 
 /// A batch of the one transactional producer.
@@ -114,6 +122,11 @@ fn a_salvaged_log_replaces_the_whole_copy_if_the_tail_cannot_be_read() {
     salvage(&mut world, 38..45);
     world.run(&mut running, 3 * SEAL_MS);
     assert!(world.restored(Moment::Cut(world.newest_cut())) == world.records());
+
+    // The copy knows of the hole that the seal has given it.
+    replace_leader(&mut world, Range::default(), 0);
+    world.run(&mut running, 2 * INTERVAL_MS);
+    assert!(world.restored(Moment::Cut(world.newest_cut())) == world.records());
 }
 
 #[test]
@@ -184,26 +197,65 @@ fn a_copy_without_transactions_keeps_the_lost_records_even_if_it_ends_inside_a_h
 }
 
 #[test]
-fn a_copy_remembers_its_holes_under_a_leader_that_names_no_salvage_until_it_begins_again() {
-    // That leader has missed the salvage, or has the hole without its number.
-    for lost in [Range::default(), 42..45] {
+fn the_holes_of_a_copy_are_filled_if_a_replica_that_has_missed_the_salvage_is_elected() {
+    // The copy has the hole in its tail or in a stretch. That replica names no salvage, or an earlier one.
+    for (wait_ms, salvaged_in) in [(2 * INTERVAL_MS, 0), (2 * SEAL_MS, 0), (2 * INTERVAL_MS, 1)] {
         let (mut world, mut running) = sealed();
-        let generation = world.copy(0).generation;
-        assert!(!world.copy(0).may_have_holes);
+        world.elect(0, true);
         world.produce(0, 10);
         salvage(&mut world, 42..45);
-        world.run(&mut running, 3 * INTERVAL_MS);
-        world.elect(0, true);
-        let log = world.log(0);
-        (log.lost, log.salvaged_in) = (lost, 0);
-        world.produce(0, 1);
-        world.run(&mut running, 3 * INTERVAL_MS);
+        world.run(&mut running, wait_ms);
+        assert_eq!(world.copy(0).holes, [pb::Hole { base: 42, end: 45 }]);
+        replace_leader(&mut world, Range::default(), salvaged_in);
+        world.run(&mut running, 2 * INTERVAL_MS);
+        world.assert_backed_up();
+        assert!(world.copy(0).holes.is_empty() && world.problems(&running).is_empty());
+    }
+}
+
+#[test]
+fn a_hole_is_filled_even_if_the_copy_ends_inside_it() {
+    let (mut world, mut running) = sealed();
+    world.produce(0, 5);
+    salvage(&mut world, 42..50);
+    world.run(&mut running, 2 * INTERVAL_MS);
+    // The copy's last batch is the same in this log.
+    replace_leader(&mut world, 44..50, 0);
+    world.run(&mut running, 2 * INTERVAL_MS);
+    world.assert_backed_up();
+}
+
+#[test]
+fn a_copy_goes_on_in_any_log_that_has_its_holes_and_keeps_the_records_that_only_it_has() {
+    // That log has lost the number of its salvage, or was salvaged again.
+    for salvaged_in in [0, 2] {
+        let (mut world, mut running) = sealed();
+        assert!(!world.copy(0).may_have_holes);
+        world.produce(0, 10);
+        salvage(&mut world, 38..45);
+        world.run(&mut running, 2 * INTERVAL_MS);
+        let (generation, before) = (world.copy(0).generation, restored(&world));
+        replace_leader(&mut world, 38..45, salvaged_in);
+        world.run(&mut running, 2 * INTERVAL_MS);
         let copy = world.copy(0);
-        assert_eq!((copy.generation, copy.salvaged_in, copy.may_have_holes), (generation, 0, true));
+        assert_eq!((copy.generation, copy.salvaged_in, copy.may_have_holes), (generation, salvaged_in, true));
+        assert!(restored(&world) == before && before != world.records()[&at(0)]);
         for keeps_index in [false, true] {
             assert_eq!(restarted(&copy, &Restart { keeps_index, ..Restart::default() }).may_have_holes, keeps_index);
         }
+
+        replace_leader(&mut world, Range::default(), 0);
+        world.run(&mut running, 2 * INTERVAL_MS);
+        world.assert_backed_up();
     }
+}
+
+#[test]
+fn the_last_hole_of_a_copy_covers_those_that_it_has_no_room_for() {
+    let (mut known, count) = (Vec::new(), HOLES_MAX as u64);
+    holes::add(&mut known, (0..count + 2).rev().map(|index| pb::Hole { base: 10 * index, end: 10 * index + 1 }));
+    assert_eq!(known.len(), HOLES_MAX);
+    assert_eq!(known.last(), Some(&pb::Hole { base: 10 * (count - 1), end: 10 * (count + 1) + 1 }));
 }
 
 #[test]
