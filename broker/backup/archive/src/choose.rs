@@ -90,6 +90,7 @@ impl Archive {
         drop(search);
         let state = self.load(number).await?;
         let topics = live_ids(state.catalog(), &wanted.topics).map_err(|name| no_topic(&state, name))?;
+        warnings.extend(superseded_warning(state.head(), floor));
         warnings.extend(self.left_out(&state, &wanted.topics, newest).await);
         let doubt = doubt(state.head(), &topics, wanted.groups).map(str::to_owned);
         if let Some(reason) = doubt.as_ref().filter(|_| !wanted.inexact) {
@@ -153,6 +154,17 @@ impl Archive {
         }
         Ok(None)
     }
+}
+
+/// The time of a cut says nothing of the age of its records if a clone has written it. The warning ends when the earlier cut has expired.
+fn superseded_warning(cut: &pb::Cut, floor: u64) -> Option<String> {
+    let earlier = Some(cut.recovery?.superseded).filter(|earlier| *earlier >= floor.max(1))?;
+    Some(format!(
+        "cut {} lacks records that cut {earlier} has: a cluster without them has continued the backup after `quorum recover` or \
+         `dc failover`. If that was a clone, this cut has its old records, whatever its time; restore cut {earlier} or the last \
+         complete one before it",
+        cut.number
+    ))
 }
 
 fn kafka_warning(state: &State, topics: &BTreeSet<TopicId>) -> Option<String> {

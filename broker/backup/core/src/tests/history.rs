@@ -251,6 +251,31 @@ fn every_archivist_names_the_cut_with_the_records_that_a_recovery_has_lost_for_a
 }
 
 #[test]
+fn a_restore_of_a_cut_from_an_old_clone_names_the_last_cut_of_the_original() {
+    for (incarnation, is_old) in [(next_incarnation(1, 7), true), (1_500_000_000, true), (1_500_000_000, false)] {
+        let (mut original, mut running) = begun();
+        let mut clone = World { next_term_id: 200, ..original.clone() };
+        original.produce(0, if is_old { 5 } else { 0 });
+        original.round(&mut running);
+        clone.image.cluster.incarnation = incarnation;
+        (0..RECOVERY_GAP).for_each(|_| clone.elect(0, false));
+        let mut running = clone.appoint();
+        clone.run(&mut running, 2 * INTERVAL_MS + RECOVERY_QUIET_MS);
+        clone.assert_backed_up();
+
+        let warnings = |moment: Moment| {
+            let wanted = Wanted { moment, topics: Topics::All, groups: true, inexact: false };
+            block_on(clone.archive.choose(&wanted)).unwrap().warnings
+        };
+        let latest = warnings(Moment::Latest);
+        assert_eq!(latest.len(), usize::from(is_old), "{latest:?}");
+        assert!(latest.iter().all(|warning| warning.contains("lacks records that cut 2 has")), "{latest:?}");
+        assert_eq!(block_on(clone.archive.summary()).unwrap().warnings, latest);
+        assert_eq!(warnings(Moment::Cut(2)), NONE);
+    }
+}
+
+#[test]
 fn a_log_that_has_gone_back_for_no_reason_halts_the_backup_before_it_writes() {
     let (mut world, _) = begun();
     world.log(0).epochs.truncate(30);
