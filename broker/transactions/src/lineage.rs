@@ -145,10 +145,10 @@ impl Lineage {
         self.checked_in.is_none_or(|since| epochs.has_lossy_recovery_after(since))
     }
 
-    /// What still holds in another cluster.
+    /// What still holds in another cluster. A link has the same id and turns there, so a commit that another link may have lost is refused.
     pub(crate) fn imported(self) -> Self {
-        let Self { is_retiring, is_fenced, retired, doubted, numbered, .. } = self;
-        Self { is_retiring, is_fenced, retired, doubted, numbered, ..Self::default() }
+        let Self { is_retiring, is_fenced, retired, doubted, numbered, turns, .. } = self;
+        Self { is_retiring, is_fenced, retired, doubted, numbered, turns, ..Self::default() }
     }
 
     /// A transaction begins. `has_own_epoch`: as under `transaction.version` 2.

@@ -178,6 +178,22 @@ fn a_producer_continues_in_the_other_cluster_even_if_the_answer_to_its_commit_wa
 }
 
 #[test]
+fn a_switchover_of_its_id_does_not_acknowledge_a_commit_that_another_link_may_have_lost() {
+    for version in [3, 5] {
+        let (mut owner, producer) = World::with_lineage();
+        owner.link(Link { id: LinkId(Uuid::from_u128(78)), ..link(LinkState::Owning, "others") });
+        owner.run(version, producer, true);
+        let (carried, mut mirror) = (owner.carried(), World::new());
+        mirror.link(link(LinkState::TakingOver, "t"));
+        assert_eq!(mirror.import(&carried), Ok(LinkResponse::Imported));
+        mirror.link(link(LinkState::Owning, "t"));
+        mirror.fail_over();
+        assert_eq!(mirror.end(version, producer, true), Err(KafkaError::ProducerFenced.code()));
+        assert!(mirror.init(None).is_ok());
+    }
+}
+
+#[test]
 fn a_new_mirror_forgets_the_ids_of_the_link_and_takes_no_damaged_ones() {
     let (mut world, producer) = World::in_transaction(5);
     let ongoing = world.log.last().and_then(|record| record.value.clone()).expect("it was appended");

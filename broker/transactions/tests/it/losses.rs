@@ -105,7 +105,7 @@ fn events(partition: u32) -> TopicPartition {
 }
 
 impl World {
-    fn with_lineage() -> (Self, Producer) {
+    pub(crate) fn with_lineage() -> (Self, Producer) {
         let mut world = Self::new();
         world.settings.keeps_lineage = true;
         world.lead_in(&image());
@@ -120,7 +120,7 @@ impl World {
     }
 
     /// Runs a whole transaction in partition 0.
-    fn run(&mut self, version: i16, producer: Producer, commit: bool) -> Producer {
+    pub(crate) fn run(&mut self, version: i16, producer: Producer, commit: bool) -> Producer {
         assert_eq!(self.add(version, producer, 0), 0);
         let next = self.end(version, producer, commit).expect("it is open");
         self.write_markers();
