@@ -45,22 +45,32 @@ fn blocking(kind: &str, subject: &str, message: String) -> Gap {
 /// What keeps a new link from existing beside those of this cluster, which the messages call `cluster`.
 fn beside_others(image: &MetadataImage, name: &str, terms: &Terms, cluster: &str) -> Vec<Gap> {
     let mut gaps = Vec::new();
-    for other in image.links.iter() {
-        if other.name == name {
-            let message = format!("{cluster} has a link of that name. Choose another, or delete that link");
-            gaps.push(blocking(NAME_CLASH, &format!("link {name}"), message));
-        } else if let Some((list, ours, theirs)) = terms.overlap(&other.terms) {
-            let message = format!(
-                "they overlap with {theirs} of link {} in {cluster}. A name can be in one link only",
-                other.name
-            );
-            gaps.push(blocking(NAME_CLASH, &format!("{list} {ours}"), message));
-        }
+    if image.links.by_name(name).is_some() {
+        let message = format!("{cluster} has a link of that name. Choose another, or delete that link");
+        gaps.push(blocking(NAME_CLASH, &format!("link {name}"), message));
     }
+    gaps.extend(overlaps(image, name, terms, cluster));
     if image.links.iter().count() >= LINKS_MAX {
         gaps.push(blocking("limit", "links", format!("{cluster} has {LINKS_MAX} links, and cannot have more")));
     }
     gaps
+}
+
+/// Where `terms` share a name with a link of this cluster other than `name`.
+fn overlaps(image: &MetadataImage, name: &str, terms: &Terms, cluster: &str) -> Vec<Gap> {
+    let overlap = |other: &Link| {
+        let (list, ours, theirs) = terms.overlap(&other.terms)?;
+        let message =
+            format!("they overlap with {theirs} of link {} in {cluster}. A name can be in one link only", other.name);
+        Some(blocking(NAME_CLASH, &format!("{list} {ours}"), message))
+    };
+    image.links.iter().filter(|other| other.name != name).filter_map(overlap).collect()
+}
+
+/// Those of a source's gaps that also keep the existing link `name` from getting the terms. The source judges it like a new one.
+pub(crate) fn reported_overlaps(gaps: &[Gap], name: &str) -> Vec<Gap> {
+    let itself = shown(&format!("link {name}"));
+    reported(gaps).filter(|gap| gap.kind == NAME_CLASH && gap.subject != itself).collect()
 }
 
 /// Answers a cluster that is about to link to this one, or to make its link select more. Errors: `InvalidName` and `InvalidRequest` with the field, and
@@ -89,7 +99,9 @@ pub fn answer(
     if let Some(offer) = &request.offer {
         // Without its end of the link, this cluster copies nothing.
         let link = image.links.by_name(&request.name);
-        let gaps = link.map_or_else(Vec::new, |link| added_access(image, link, &terms, offer));
+        let gaps = link.map_or_else(Vec::new, |link| {
+            [overlaps(image, &link.name, &terms, "the mirror"), added_access(image, link, &terms, offer)].concat()
+        });
         return Ok(InspectResponse { gaps, has_judged_offer: true, ..response });
     }
     let gaps = beside_others(image, &request.name, &terms, "the source");

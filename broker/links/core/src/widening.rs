@@ -1,4 +1,5 @@
-//! Keeps an alteration from selecting topics, groups or transactional ids on which the mirror would allow more than the owner.
+//! Keeps an alteration from selecting topics, groups or transactional ids on which the mirror would allow more than the owner, or
+//! that the other cluster has in another link. It could never take such terms, nor any later change.
 //!
 //! The mirror always does the comparing, because only it knows which of its ACLs the link would replace. A mirror fetches the owner's
 //! catalog for that, and an owner sends its own. What the link selects already is not compared again: the running link does that.
@@ -41,7 +42,10 @@ pub(crate) fn check(image: &MetadataImage, link: &Link, next: &Link, answer: &In
         (true, _) => {
             return Err(unchecked(ApiError::new(ErrorCode::UnsupportedVersion, "the mirror runs an older release")));
         }
-        (false, Some(catalog)) => inspect::added_access(image, link, &next.terms, catalog),
+        (false, Some(catalog)) => {
+            let overlaps = inspect::reported_overlaps(&answer.gaps, &link.name);
+            [overlaps, inspect::added_access(image, link, &next.terms, catalog)].concat()
+        }
         (false, None) => {
             return Err(unchecked(ApiError::new(ErrorCode::PeerRefused, "the owner has not listed its ACLs")));
         }
@@ -56,4 +60,39 @@ pub(crate) fn unchecked(error: ApiError) -> ApiError {
         error.message
     );
     ApiError { message, ..error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::testing::{Cluster, OVER_TLS, id, patterns, terms};
+    use protocol::ids::LinkId;
+    use protocol::metadata::links::LinkState;
+    use protocol::metadata::record::Fact;
+
+    #[test]
+    fn a_link_is_not_widened_to_what_the_other_cluster_has_in_another_link() {
+        for (here, there) in [(LinkState::Mirroring, LinkState::Owning), (LinkState::Owning, LinkState::Mirroring)] {
+            let (mut ours, mut theirs) = (Cluster::new(1), Cluster::new(2));
+            ours.set_link(here, terms());
+            theirs.set_link(there, terms());
+            theirs.apply(Fact::LinkSet(Link {
+                id: LinkId(id(100).0),
+                name: "payroll".to_owned(),
+                terms: Terms { topics: patterns(&["wages"]), ..Terms::default() },
+                state: LinkState::Owning,
+                ..theirs.link()
+            }));
+            let link = Link { peer: "other".to_owned(), ..ours.link() };
+            let add = |topic: &str| {
+                let next = Link { terms: Terms { topics: patterns(&["shop.*", topic]), ..terms() }, ..link.clone() };
+                let asked = request(&ours.image, &next).expect("it has a peer");
+                let answer = inspect::answer(&theirs.image, &asked, &OVER_TLS).expect("the request is sound");
+                check(&ours.image, &link, &next, &answer)
+            };
+            add("stock").expect("no other link has it");
+            let refusal = add("wages").expect_err("another link has it");
+            assert!(refusal.code == ErrorCode::LinkClash && refusal.message.contains("link payroll"), "{refusal}");
+        }
+    }
 }
