@@ -9,12 +9,25 @@ use super::cluster::ClusterImage;
 use super::features::Feature;
 use crate::ids::BrokerEpoch;
 use crate::limits::{DERIVED_PREFIX_MAX, PREFIX_STEP_MAX, PRODUCER_PREFIX_MAX};
+use uuid::Uuid;
 
 /// The bits between the prefix and the counter.
 const EPOCH_BITS: u32 = 20;
 const COUNTER_BITS: u32 = 32;
 
+/// A number from 1 to `max` that follows from a cluster's id.
+fn derived(cluster_id: Uuid, salt: u64, max: u16) -> u16 {
+    // The low bits of FNV-1a depend only on the low bits of its input.
+    let hash = chain(salt, cluster_id.as_bytes());
+    1 + u16::try_from((hash ^ (hash >> 32)) % u64::from(max)).expect("it is below a u16")
+}
+
 impl ClusterImage {
+    /// The prefix with which the cluster with this id has begun.
+    pub fn first_prefix_of(cluster_id: Uuid) -> u16 {
+        derived(cluster_id, 0, DERIVED_PREFIX_MAX)
+    }
+
     /// The prefix of a producer id. None for a batch without a producer.
     pub fn prefix_of(producer_id: i64) -> Option<u32> {
         u32::try_from(producer_id >> (EPOCH_BITS + COUNTER_BITS)).ok()
@@ -34,21 +47,14 @@ impl ClusterImage {
         if !self.allows(Feature::ClusterLinks) {
             return 0;
         }
-        self.chosen_prefix.unwrap_or_else(|| self.derived(0, DERIVED_PREFIX_MAX))
+        self.chosen_prefix.unwrap_or_else(|| Self::first_prefix_of(self.cluster_id))
     }
 
     /// The prefix to choose if a peer has the same. The step depends on the cluster, so that two which both move end up apart. None: there
     /// is no higher one.
     pub fn next_prefix(&self) -> Option<u16> {
-        let step = self.derived(self.base_prefix().into(), PREFIX_STEP_MAX);
+        let step = derived(self.cluster_id, self.base_prefix().into(), PREFIX_STEP_MAX);
         (self.producer_prefix() + step <= PRODUCER_PREFIX_MAX).then(|| self.base_prefix() + step)
-    }
-
-    /// A number from 1 to `max` that follows from the cluster's id.
-    fn derived(&self, salt: u64, max: u16) -> u16 {
-        // The low bits of FNV-1a depend only on the low bits of its input.
-        let hash = chain(salt, self.cluster_id.as_bytes());
-        1 + u16::try_from((hash ^ (hash >> 32)) % u64::from(max)).expect("it is below a u16")
     }
 
     /// The first of the 2^32 producer ids of the process with this broker epoch. None: ids would be negative, or the process is so much
