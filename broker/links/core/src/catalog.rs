@@ -94,11 +94,13 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
         pb::CatalogGroup { group: group.to_owned(), configs: own.collect() }
     });
     let unclean = image.topics.by_name(OFFSETS_TOPIC).into_iter().flat_map(|topic| &image.outline(topic.id).unclean);
+    // Before the link exists, the mirror itself passes over what its other links bring.
+    let peer_cluster = link.and_then(|link| image.links.get(link)).map_or("", |link| link.peer_cluster.as_str());
     let mut catalog = pb::Catalog {
         topics: topics.collect(),
         deleted_topics: image.topics.deleted().filter(is_selected).map(|topic| topic_id_bytes(topic.id)).collect(),
         group_configs: groups.collect(),
-        state_topics_left_out: crate::state_topics::left_out(image, terms),
+        state_topics_left_out: crate::state_topics::left_out(image, terms, peer_cluster),
         schema_topic: image.schema_topic().to_owned(),
         lists_own_configs: true,
         incarnation: Some(image.cluster.incarnation),

@@ -243,7 +243,8 @@ fn judge_catalog(
     let gaps = &mut response.gaps;
     gaps.extend(findings.gaps(allows_wider_access));
     gaps.extend(access.iter().flat_map(|change| overwritten(image, change).into_iter().take(FINDINGS_LISTED_MAX)));
-    for Concern { topic, what, cure } in state_topics::concerns(image, terms, catalog) {
+    let peer_cluster = response.peer.as_ref().map_or("", |peer| peer.cluster_id.as_str());
+    for Concern { topic, what, cure } in state_topics::concerns(image, terms, peer_cluster, catalog) {
         gaps.push(warning("state-topic", &format!("topic {topic}"), format!("it {what}; {cure}")));
     }
     let room = MIRROR_PARTITIONS_MAX.saturating_sub(image.topics.partition_count());

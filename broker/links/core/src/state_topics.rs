@@ -30,14 +30,16 @@ impl Concern {
     }
 }
 
-fn is_overlooked(image: &MetadataImage, terms: &Terms, name: &str) -> bool {
-    !terms.topics.matches(name) && !terms.excluded_topics.matches(name) && image.links.selecting(name).is_none()
+/// A link to a third cluster does not bring the topic to where this link's applications go.
+fn is_overlooked(image: &MetadataImage, terms: &Terms, peer_cluster: &str, name: &str) -> bool {
+    let is_shared = image.links.selecting(name).is_some_and(|link| link.peer_cluster == peer_cluster);
+    !terms.topics.matches(name) && !terms.excluded_topics.matches(name) && !is_shared
 }
 
-/// This cluster's topics with a `cut.order` that no link copies.
-pub(crate) fn left_out(image: &MetadataImage, terms: &Terms) -> Vec<String> {
+/// This cluster's topics with a `cut.order` that no link copies to `peer_cluster`.
+pub(crate) fn left_out(image: &MetadataImage, terms: &Terms, peer_cluster: &str) -> Vec<String> {
     let ordered = image.topics.iter().filter(|topic| topic.is_live() && image.cut_order(topic) != CutOrder::Normal);
-    let names = ordered.map(|topic| &topic.name).filter(|name| is_overlooked(image, terms, name));
+    let names = ordered.map(|topic| &topic.name).filter(|name| is_overlooked(image, terms, peer_cluster, name));
     names.take(FINDINGS_LISTED_MAX).cloned().collect()
 }
 
@@ -75,8 +77,8 @@ pub(crate) fn lost_schemas(image: &MetadataImage, outcomes: &[PartitionOutcome])
 }
 
 /// What a mirror finds in the catalog of its source.
-pub(crate) fn concerns(image: &MetadataImage, terms: &Terms, catalog: &Catalog) -> Vec<Concern> {
-    let names = catalog.state_topics_left_out.iter().filter(|name| is_overlooked(image, terms, name));
+pub(crate) fn concerns(image: &MetadataImage, terms: &Terms, peer_cluster: &str, catalog: &Catalog) -> Vec<Concern> {
+    let names = catalog.state_topics_left_out.iter().filter(|name| is_overlooked(image, terms, peer_cluster, name));
     let mut concerns: Vec<_> = names.take(FINDINGS_LISTED_MAX).map(|name| Concern::left_out(name)).collect();
     let theirs = &catalog.schema_topic;
     if theirs != image.schema_topic() && catalog.topics.iter().any(|topic| topic.name == *theirs) {
@@ -93,7 +95,23 @@ pub(crate) fn concerns(image: &MetadataImage, terms: &Terms, catalog: &Catalog) 
 mod tests {
     use super::*;
     use crate::catalog::testing::{Cluster, OVER_TLS, id, patterns, terms};
-    use protocol::metadata::record::ConfigResource;
+    use protocol::metadata::links::{Link, LinkState};
+    use protocol::metadata::record::{ConfigResource, Fact};
+
+    #[test]
+    fn a_topic_with_state_is_left_out_if_its_link_leads_to_a_third_cluster() {
+        let link_schemas = |cluster: &mut Cluster, state: LinkState, peer: &str| {
+            cluster.set_link(state, Terms { topics: patterns(&["_schemas"]), ..Terms::default() });
+            cluster.apply(Fact::LinkSet(Link { peer_cluster: peer.to_owned(), step: 2, ..cluster.link() }));
+        };
+        let (mut east, mut north, west) = (Cluster::new(1), Cluster::new(2), Cluster::new(3));
+        east.create(id(1), "_schemas");
+        link_schemas(&mut east, LinkState::Owning, "north");
+        link_schemas(&mut north, LinkState::Mirroring, "east");
+        assert_eq!(["north", "west"].map(|peer| left_out(&east.image, &terms(), peer).len()), [0, 1]);
+        let catalog = east.catalog();
+        assert_eq!([north, west].map(|mirror| concerns(&mirror.image, &terms(), "east", &catalog).len()), [0, 1]);
+    }
 
     #[test]
     fn topics_with_state_are_named_unless_the_link_copies_or_excludes_them() {
@@ -108,7 +126,7 @@ mod tests {
         source.set(ConfigResource::Topic(id(6)), "cleanup.policy", "delete");
         let named = |source: &Cluster, terms: &Terms| -> Vec<String> {
             let catalog = crate::catalog::of_image(&source.image, terms, None, &OVER_TLS);
-            concerns(&mirror.image, terms, &catalog).into_iter().map(|concern| concern.topic).collect()
+            concerns(&mirror.image, terms, "east", &catalog).into_iter().map(|concern| concern.topic).collect()
         };
         assert_eq!(named(&source, &terms()), ["_schemas", "connect-offsets"]);
         let excluding = Terms { excluded_topics: patterns(&["connect-*"]), ..terms() };

@@ -110,13 +110,18 @@ impl Faults {
             None => self.short.clear(),
         }
         self.lags = lags;
-        self.state_topics = match role.catalog() {
-            _ if link.state.owns() && link.is_mirrored => {
-                state_topics::left_out(image, &link.terms).iter().map(|name| Concern::left_out(name)).collect()
-            }
-            Some(catalog) if link.state.copies() => state_topics::concerns(image, &link.terms, catalog),
-            _ => Vec::new(),
-        };
+        self.state_topics = state_topic_concerns(image, link, role);
+    }
+}
+
+fn state_topic_concerns(image: &MetadataImage, link: &Link, role: &Role) -> Vec<Concern> {
+    let Link { terms, peer_cluster, .. } = link;
+    match role.catalog() {
+        _ if link.state.owns() && link.is_mirrored => {
+            state_topics::left_out(image, terms, peer_cluster).iter().map(|name| Concern::left_out(name)).collect()
+        }
+        Some(catalog) if link.state.copies() => state_topics::concerns(image, terms, peer_cluster, catalog),
+        _ => Vec::new(),
     }
 }
 
