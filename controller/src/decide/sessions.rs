@@ -77,6 +77,8 @@ pub struct Sessions {
     independent_before: Option<(Millis, BrokerEpoch)>,
     /// The batch in which each broker was last registered or fenced, if that happened since this controller took over.
     fenced_in: BTreeMap<BrokerId, BatchNo>,
+    /// The batch in which this controller last deleted a topic. Its predecessors' deletions are in `base`.
+    pub(super) last_deletion: BatchNo,
     /// Brokers whose last heartbeat reported low disk space.
     pub(super) short_of_room: BTreeSet<BrokerId>,
     pub(super) clocks: Clocks,

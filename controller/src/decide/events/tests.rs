@@ -127,6 +127,7 @@ fn deleted_topics_and_restores_are_named() {
     let mut world = settled();
     world.topic("t", 1, 3, &[]);
     world.delete("t");
+    world.catch_up();
     world
         .execute(wire::RestoreTopicRequest { topic: "t".to_owned(), new_name: "u".to_owned(), ..Default::default() })
         .expect("restored");

@@ -277,6 +277,7 @@ fn the_owner_links_a_topic_in_the_batch_that_creates_or_restores_it() {
     assert!(world.image.links.topics_of(LINK).eq([inside]));
     world.delete("shop.orders");
     world.delete("stock");
+    world.catch_up();
     world.execute(restore("shop.orders", "orders")).expect("restored");
     world.execute(restore("stock", "shop.stock")).expect("restored");
     assert!(world.image.links.topics_of(LINK).eq([outside]));
@@ -505,6 +506,7 @@ fn an_applications_topic_named_links_works_as_before_and_the_upgrade_names_it() 
     world.delete(LINKS_TOPIC);
     world.run(upgrade).expect("the name is free");
     assert_eq!(world.refused(execute(restore(LINKS_TOPIC, ""))).code, ErrorCode::InvalidName);
+    world.catch_up();
     world.execute(restore(LINKS_TOPIC, "links")).expect("it keeps its records under another name");
 }
 

@@ -45,6 +45,9 @@ impl Decide for wire::RestoreTopicRequest {
                  cluster deleted it. Restore it there, or accept that with --allow-incomplete-copy";
             return Err(ApiError::bad(ErrorCode::RefusedBySafetyRule, "topic", &self.topic, limit));
         }
+        if name != topic.name && image.cluster.allows(Feature::MirroredRestores) {
+            check_deletion_is_applied(on, topic)?;
+        }
         restore(on, id, &name)?;
         guards::join(on.draft, id, &name)?;
         let partitions = on.draft.state().topics.get(id).into_iter().flat_map(|t| t.partitions.iter());
@@ -65,6 +68,18 @@ fn check_readers(image: &MetadataImage, former: &str, name: &str) -> Result<(), 
     let Some(excess) = copy.excess_reader(name, &original, former) else { return Ok(()) };
     let limit = format!("a name with no more readers than {former}, but {excess} {name}; set its ACLs first");
     Err(ApiError::bad(ErrorCode::RefusedBySafetyRule, "new_name", name, limit))
+}
+
+/// A broker that has missed the deletion may still lead under the old name. If it were elected, a batch for the new name could reach
+/// it by the topic's id, and pass for a retry. A fenced broker gives up its leaderships before it can be elected again.
+fn check_deletion_is_applied(on: &Deciding<'_>, topic: &Topic) -> Result<(), ApiError> {
+    let image = on.draft.state();
+    // The batch of the last deletion may never have been committed.
+    let deleted_by = on.sessions.last_deletion.max(on.sessions.base).min(position(on.draft));
+    let has_replica = |broker: &BrokerId| topic.partitions.iter().any(|p| p.replicas.contains(broker));
+    let Some(behind) = on.sessions.yet_to_apply(image, deleted_by).into_iter().find(has_replica) else { return Ok(()) };
+    let text = format!("broker {behind} may not know yet that the topic was deleted; try again, or stop that broker");
+    Err(ApiError::new(ErrorCode::Overloaded, text))
 }
 
 /// Restores a topic that is restorable.

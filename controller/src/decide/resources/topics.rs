@@ -126,6 +126,7 @@ impl Decide for wire::DeleteTopicRequest {
 pub(crate) fn push_deletion(on: &mut Deciding<'_>, topic: TopicId) {
     let at_ms = on.sessions.clocks.date(on.now, on.request.at_ms);
     on.draft.push(Fact::TopicDeleted(TopicDeleted { topic, at_ms }));
+    on.sessions.last_deletion = position(on.draft);
 }
 
 /// Adds partitions, up to the requested total.

@@ -242,6 +242,14 @@ impl World {
         }
     }
 
+    /// All brokers report that they have applied the newest batch.
+    pub(in crate::decide) fn catch_up(&mut self) {
+        for broker in self.image.brokers.iter() {
+            let heartbeat = self.heartbeat(broker.id.0);
+            self.sessions.on_heartbeat(&self.image, &heartbeat, self.mono);
+        }
+    }
+
     /// Lets time pass until these brokers are fenced, while the others send heartbeats.
     pub(in crate::decide) fn kill(&mut self, dead: &[u32]) {
         let alive: Vec<u32> = self.image.brokers.iter().map(|b| b.id.0).filter(|id| !dead.contains(id)).collect();

@@ -123,6 +123,22 @@ fn topics_deleted_at_metadata_version_1_need_an_unclean_election() {
 }
 
 #[test]
+fn a_topic_gets_no_other_name_while_a_replica_may_have_missed_its_deletion() {
+    let mut world = World::of(3);
+    world.topic("t", 1, 3, &[]);
+    world.delete("t");
+    let renamed = wire::RestoreTopicRequest { topic: "t".to_owned(), new_name: "u".to_owned(), ..Default::default() };
+    world.listen(100, &[2, 3]);
+    let error = world.refused(execute(renamed.clone()));
+    assert!(error.code == ErrorCode::Overloaded && error.message.contains("broker 1"), "{error:?}");
+    world.sessions.last_deletion = Default::default();
+    world.sessions.takeover(&world.image, world.mono);
+    assert_eq!(world.refused(execute(renamed.clone())).code, ErrorCode::Overloaded, "also at the next controller");
+    world.listen(100, &[1]);
+    world.execute(renamed).expect("restored");
+}
+
+#[test]
 fn taken_unknown_and_ambiguous_names_are_refused() {
     let mut world = World::of(1);
     assert_names(&world.refused(restore("t")), ErrorCode::UnknownTopic, "topic", "t");
@@ -133,6 +149,7 @@ fn taken_unknown_and_ambiguous_names_are_refused() {
     world.run(create_as(77, create("t", 1, 1, &[]))).expect("created");
     assert_names(&world.refused(restore("t")), ErrorCode::TopicExists, "name", "t");
     let renamed = wire::RestoreTopicRequest { topic: "t".to_owned(), new_name: "old".to_owned(), ..Default::default() };
+    world.catch_up();
     world.execute(renamed).expect("restored");
     assert_eq!(world.image.topics.by_name("old").expect("live").id, first.topic);
     world.delete("old");
