@@ -13,9 +13,9 @@ use protocol::error::ErrorCode;
 use protocol::ids::Millis;
 
 impl Producer {
-    /// Whether it has written only before the rename, so that its next sequence number is unknown.
-    fn precedes_rename(&self, renamed_end: u64) -> bool {
-        self.end().is_some_and(|end| end <= renamed_end)
+    /// Whether it has written only before the rename, so that any sequence number may be next. An older epoch stays fenced.
+    fn resumes_with(&self, batch: &Sequence, renamed_end: u64) -> bool {
+        batch.epoch >= self.epoch && self.end().is_some_and(|end| end <= renamed_end)
     }
 
     /// Like an unknown producer, it may begin at 0, and elsewhere once it was refused there.
@@ -38,7 +38,7 @@ impl Producers {
         if let Some(original) = known.batches.iter().rfind(is_original) {
             return Some(Verdict::Stored(*original));
         }
-        if known.precedes_rename(renamed_end) {
+        if known.resumes_with(batch, renamed_end) {
             return Some(known.judge_first_after_rename(batch, now));
         }
         // The producer uses both names. This error makes it begin a new epoch, or abort its transaction.
@@ -60,7 +60,7 @@ impl Producers {
         if let Some(batch) = &request.sequence
             && !matches!(self.judge_after_rename(request, renamed_end, now), Some(Verdict::Stored(_)))
             && let Some(known) = self.known.get_mut(&batch.producer)
-            && known.precedes_rename(renamed_end)
+            && known.resumes_with(batch, renamed_end)
             && known.overtakes(batch, now) != Some(true)
         {
             known.resending = Some(Resending::of(batch, now));

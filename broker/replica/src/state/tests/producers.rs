@@ -397,3 +397,14 @@ fn after_a_rename_the_refused_retry_of_a_stored_batch_does_not_hold_up_the_next(
     });
     assert_eq!(attempts, [false, true]);
 }
+
+#[test]
+fn a_rename_lets_no_older_producer_epoch_back_in() {
+    let mut rig = three();
+    assert!(appended(&send(&mut rig, batch(1, 0, 1))));
+    let mut renamed = view();
+    renamed.foreign.log.renamed_below = renamed.leader_epoch.next();
+    rig.assign(renamed);
+    assert_eq!(refusals(&send(&mut rig, batch(0, 0, 2))), [ErrorCode::InvalidProducerEpoch]);
+    assert!(appended(&send(&mut rig, batch(1, 0, 2))), "the refused batch holds up no other");
+}
