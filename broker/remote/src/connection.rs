@@ -7,6 +7,7 @@ use crate::limits::{CONNECT, FIND_BROKER, NEXT_ADDRESS, STEP};
 use crate::login::{log_in, missing_login};
 use crate::peer::Peer;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use kafka::frame::Request;
 use kafka::messages::MetadataRequest;
@@ -30,17 +31,20 @@ pub struct Connection {
 
 impl Connection {
     /// Connects to this broker, or to the first one that answers.
-    pub(crate) async fn open(peer: &Arc<Peer>, to: Option<&Endpoint>) -> Result<Self, ApiError> {
-        peer.may_log_in(clock::now())?;
-        let opening = async {
-            let channel = match to {
-                Some(address) => Channel::open(&peer.name, address, peer.tls.as_ref()).await?,
-                None => first_to_answer(peer).await?,
+    pub(crate) fn open<'a>(peer: &'a Arc<Peer>, to: Option<&'a Endpoint>) -> BoxFuture<'a, Result<Self, ApiError>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(async move {
+            peer.may_log_in(clock::now())?;
+            let opening = async {
+                let channel = match to {
+                    Some(address) => Channel::open(&peer.name, address, peer.tls.as_ref()).await?,
+                    None => first_to_answer(peer).await?,
+                };
+                Self::prepare(peer, channel).await
             };
-            Self::prepare(peer, channel).await
-        };
-        let too_slow = |_| unreachable(&peer.name, format_args!("has not finished a login within {CONNECT:?}"));
-        timeout(CONNECT, opening).await.map_err(too_slow)?
+            let too_slow = |_| unreachable(&peer.name, format_args!("has not finished a login within {CONNECT:?}"));
+            timeout(CONNECT, opening).await.map_err(too_slow)?
+        })
     }
 
     async fn prepare(peer: &Arc<Peer>, mut channel: Channel) -> Result<Self, ApiError> {
@@ -110,15 +114,18 @@ impl Connection {
         self.channel.receive::<R>(within).await
     }
 
-    async fn renew(&mut self) -> Result<(), ApiError> {
-        // Its secret may be an old one, which would count as a guess.
-        if self.peer.is_replaced() {
-            return Err(self.channel.unreachable("needs a new connection, since its configuration has changed"));
-        }
-        let renewed = timeout(CONNECT, log_in(&self.peer, &mut self.channel)).await;
-        self.renew_at = renewed
-            .map_err(|_| self.channel.unreachable(format_args!("has not finished a login within {CONNECT:?}")))??;
-        Ok(())
+    fn renew(&mut self) -> BoxFuture<'_, Result<(), ApiError>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(async move {
+            // Its secret may be an old one, which would count as a guess.
+            if self.peer.is_replaced() {
+                return Err(self.channel.unreachable("needs a new connection, since its configuration has changed"));
+            }
+            let renewed = timeout(CONNECT, log_in(&self.peer, &mut self.channel)).await;
+            self.renew_at = renewed
+                .map_err(|_| self.channel.unreachable(format_args!("has not finished a login within {CONNECT:?}")))??;
+            Ok(())
+        })
     }
 }
 

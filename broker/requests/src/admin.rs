@@ -3,7 +3,7 @@
 //!
 //! Invariant: a command whose outcome is unknown is not sent again.
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::OFFSETS_TOPIC;
@@ -60,24 +60,27 @@ pub fn question() -> CallOptions {
 }
 
 /// Checks the client's permissions, then forwards its command to the active controller. Changes are audited.
-pub async fn execute(
-    controllers: &Controllers,
-    images: &Images,
-    caller: &Caller,
+pub fn execute<'a>(
+    controllers: &'a Controllers,
+    images: &'a Images,
+    caller: &'a Caller,
     command: AdminCommand,
-) -> Result<AdminOutcome, ApiError> {
-    commands::check(caller, &images.load(), &command)?;
-    if commands::changes_nothing(&command) {
-        return forward(controllers, command).await;
-    }
-    let caller = caller.calling(commands::method(&command));
-    let change = caller.begin_change(&command);
-    let outcome = forward(controllers, command).await;
-    match &outcome {
-        Ok(AdminOutcome::Refused(error)) => change.end(Some(&error.clone().into())),
-        outcome => change.end(outcome.as_ref().err()),
-    }
-    outcome
+) -> BoxFuture<'a, Result<AdminOutcome, ApiError>> {
+    // Boxed, so that it is compiled once.
+    Box::pin(async move {
+        commands::check(caller, &images.load(), &command)?;
+        if commands::changes_nothing(&command) {
+            return forward(controllers, command).await;
+        }
+        let caller = caller.calling(commands::method(&command));
+        let change = caller.begin_change(&command);
+        let outcome = forward(controllers, command).await;
+        match &outcome {
+            Ok(AdminOutcome::Refused(error)) => change.end(Some(&error.clone().into())),
+            outcome => change.end(outcome.as_ref().err()),
+        }
+        outcome
+    })
 }
 
 async fn forward(controllers: &Controllers, command: AdminCommand) -> Result<AdminOutcome, ApiError> {
@@ -166,16 +169,19 @@ impl Admin {
     }
 
     /// Like [`Self::newest_image`], but waits for an active controller as long as a change would.
-    pub async fn image_for_change(&self) -> Result<Arc<MetadataImage>, ApiError> {
-        let newest = self.controllers.call(lookup(), |calls| {
-            let mut client = admin_client(calls.channel());
-            // Only the batch number matters. Without a name, all topics would be described.
-            let request = DescribeTopicsRequest { names: vec![OFFSETS_TOPIC.to_owned()], ..Default::default() };
-            async move { client.describe_topics(request).await }
-        });
-        let batch_no = newest.await?.batch_no;
-        self.applied_here(batch_no).await;
-        Some(self.images.load()).filter(|image| image.batch_no.0 >= batch_no).ok_or_else(outdated)
+    pub fn image_for_change(&self) -> BoxFuture<'_, Result<Arc<MetadataImage>, ApiError>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(async move {
+            let newest = self.controllers.call(lookup(), |calls| {
+                let mut client = admin_client(calls.channel());
+                // Only the batch number matters. Without a name, all topics would be described.
+                let request = DescribeTopicsRequest { names: vec![OFFSETS_TOPIC.to_owned()], ..Default::default() };
+                async move { client.describe_topics(request).await }
+            });
+            let batch_no = newest.await?.batch_no;
+            self.applied_here(batch_no).await;
+            Some(self.images.load()).filter(|image| image.batch_no.0 >= batch_no).ok_or_else(outdated)
+        })
     }
 
     /// Like [`Self::newest_image`], but does not wait while this broker has no lease, and so probably no controller.

@@ -135,8 +135,7 @@ pub(crate) async fn check(context: &Context, caller: &Caller, request: &mut Prod
         }
     }
     if configs::is_schema_topic(&image, at.topic) {
-        // Boxed, so that writes to other topics need no memory for it.
-        match Box::pin(schema_ids::admit(context, &image, at, batch.clone())).await {
+        match schema_ids::admit(context, &image, at, batch.clone()).await {
             Err(error) if error.code == ErrorCode::UnsupportedBatch => {
                 return Examined::breaking_rule(info, error.into());
             }

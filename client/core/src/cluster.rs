@@ -186,7 +186,12 @@ impl Cluster {
 
     /// A topic's routing, fetched if it is not known yet. If the topic does not exist, this retries for a short time, because a new
     /// topic takes a moment to reach every broker.
-    pub(crate) async fn topic(&self, name: &str, within_ms: u64) -> Result<Arc<TopicInfo>, Error> {
+    pub(crate) fn topic<'a>(&'a self, name: &'a str, within_ms: u64) -> BoxFuture<'a, Result<Arc<TopicInfo>, Error>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(self.topic_unboxed(name, within_ms))
+    }
+
+    async fn topic_unboxed(&self, name: &str, within_ms: u64) -> Result<Arc<TopicInfo>, Error> {
         let start = self.0.clock.now();
         self.0.topics.lock().insert(name.to_owned(), start);
         let mut attempt = 0_u32;

@@ -11,6 +11,7 @@ pub use super::sanitize::Channel;
 use super::sanitize::sanitized;
 use super::tls::{self, Credentials, ExpectedPeer, Mode};
 use crate::limits as l;
+use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::record::Endpoint as Address;
@@ -126,9 +127,12 @@ impl Route {
     }
 
     /// A connected channel.
-    pub async fn open(&self) -> Result<Channel, tonic::transport::Error> {
-        let channel = self.endpoint().connect_with_connector(self.clone().connector()).await;
-        channel.map(|channel| sanitized(channel, self.login.clone()))
+    pub fn open(&self) -> BoxFuture<'_, Result<Channel, tonic::transport::Error>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(async move {
+            let channel = self.endpoint().connect_with_connector(self.clone().connector()).await;
+            channel.map(|channel| sanitized(channel, self.login.clone()))
+        })
     }
 
     /// The endpoint's settings. For plain TCP the connect timeout is applied in [`tcp`] instead, across all addresses

@@ -17,6 +17,7 @@ mod tests;
 pub use client::{Client, Dialer};
 
 use crate::tls::web_client;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use rustls::pki_types::ServerName;
@@ -217,16 +218,19 @@ pub async fn get_page(server: SocketAddr, path: &str, limit: usize) -> Result<(u
 }
 
 /// Sends one request on a new connection. The CAs are read each time, so a renewed file takes effect at once.
-async fn send(
+fn send<'a>(
     request: Builder,
     body: Bytes,
-    ca: Option<&Path>,
-    variables: Variables<'_>,
-) -> Result<Response<Incoming>, GetError> {
-    let request = request.header(header::ACCEPT_ENCODING, "identity").body(Full::new(body)).map_err(failed)?;
-    let plain = Dialer::plain(DEADLINE);
-    let dialer = if is_tls(request.uri()) { plain.with_tls_from(ca, variables)? } else { plain };
-    Client::new(dialer).send(request).await
+    ca: Option<&'a Path>,
+    variables: Variables<'a>,
+) -> BoxFuture<'a, Result<Response<Incoming>, GetError>> {
+    // Boxed, so that it is compiled once.
+    Box::pin(async move {
+        let request = request.header(header::ACCEPT_ENCODING, "identity").body(Full::new(body)).map_err(failed)?;
+        let plain = Dialer::plain(DEADLINE);
+        let dialer = if is_tls(request.uri()) { plain.with_tls_from(ca, variables)? } else { plain };
+        Client::new(dialer).send(request).await
+    })
 }
 
 async fn read_body(response: Response<Incoming>, limit: usize) -> Result<Vec<u8>, GetError> {

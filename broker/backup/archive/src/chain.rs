@@ -127,13 +127,16 @@ impl Archive {
     }
 
     /// The same for a cut that has been read.
-    pub async fn state_at(&self, last: &StoredCut) -> Result<State> {
-        let (mut state, mut cuts) = (State::default(), self.chain(last.cut.full..=last.cut.number - 1));
-        while let Some(link) = cuts.next_link().await? {
-            self.advance(&mut state, &link.cut?).await?;
-        }
-        self.advance(&mut state, last).await?;
-        Ok(state)
+    pub fn state_at<'a>(&'a self, last: &'a StoredCut) -> BoxFuture<'a, Result<State>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(async move {
+            let (mut state, mut cuts) = (State::default(), self.chain(last.cut.full..=last.cut.number - 1));
+            while let Some(link) = cuts.next_link().await? {
+                self.advance(&mut state, &link.cut?).await?;
+            }
+            self.advance(&mut state, last).await?;
+            Ok(state)
+        })
     }
 
     /// Applies a cut, with its catalog if that is new.

@@ -11,6 +11,7 @@ use crate::limits::{CANDIDATE_PARTITIONS_MAX, CATALOG_PROBES_MAX, SAME_TIME_MS, 
 use crate::pb;
 use crate::rows::{label, span_of, time_text, topic_id};
 use crate::state::State;
+use futures_util::future::BoxFuture;
 use protocol::ids::{TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Range, RangeInclusive};
@@ -62,7 +63,12 @@ pub struct Chosen {
 }
 
 impl Archive {
-    pub async fn choose(&self, wanted: &Wanted) -> Result<Chosen> {
+    pub fn choose<'a>(&'a self, wanted: &'a Wanted) -> BoxFuture<'a, Result<Chosen>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(self.choose_unboxed(wanted))
+    }
+
+    async fn choose_unboxed(&self, wanted: &Wanted) -> Result<Chosen> {
         let (newest, floor) = (self.newest_cut().await?.unwrap_or(0), self.floor().await?);
         if newest == 0 {
             return Err(ArchiveError::NotInBackup(format!("history {} has no cut yet", self.id())));

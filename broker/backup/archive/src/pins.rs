@@ -13,6 +13,7 @@ use crate::state::State;
 use crate::store::Entry;
 use crate::witnesses::Pinning;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -230,7 +231,12 @@ impl Archive {
 
     /// A cut below the floor is still there if a lasting pin has kept it. The pin of a restore proves nothing: it may have lapsed, or
     /// have lost the race with an expiry, and its broker cannot take it back.
-    async fn check_kept(&self, pin: &pb::Pin) -> Result<()> {
+    fn check_kept<'a>(&'a self, pin: &'a pb::Pin) -> BoxFuture<'a, Result<()>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(self.check_kept_unboxed(pin))
+    }
+
+    async fn check_kept_unboxed(&self, pin: &pb::Pin) -> Result<()> {
         let floor = self.floor().await?;
         if pin.cut >= floor {
             return Ok(());

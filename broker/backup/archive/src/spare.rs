@@ -9,6 +9,7 @@ use crate::limits::{MESSAGE_BYTES_MAX, OBJECT_BYTES_MAX};
 use crate::names::Original;
 use crate::pb;
 use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
 
 const SKIPPABLE_FRAME: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
 
@@ -66,17 +67,20 @@ impl Archive {
     }
 
     /// The cut as the next one has it, or else as its stand-in does.
-    pub(crate) async fn read_spare(&self, number: u64) -> Result<Option<StoredCut>> {
-        let name = self.names().cut(number.saturating_add(1));
-        if let Ok(fetched) = tolerate(self.fetch(&name, OBJECT_BYTES_MAX).await)? {
-            let (message, next) = split(&fetched.contents);
-            let hash = decode::<pb::Cut>(&name, &next).ok().and_then(|next| next.previous[..].try_into().ok());
-            return Ok(hash.and_then(|hash| rebuild(&name, number, hash, message)));
-        }
-        let last = self.stand_ins(&Original::cut(number), usize::MAX).await?.pop();
-        Ok(last.and_then(|(name, contents)| {
-            let (hash, message) = contents.split_first_chunk()?;
-            rebuild(&name, number, *hash, contents.slice_ref(message))
-        }))
+    pub(crate) fn read_spare(&self, number: u64) -> BoxFuture<'_, Result<Option<StoredCut>>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(async move {
+            let name = self.names().cut(number.saturating_add(1));
+            if let Ok(fetched) = tolerate(self.fetch(&name, OBJECT_BYTES_MAX).await)? {
+                let (message, next) = split(&fetched.contents);
+                let hash = decode::<pb::Cut>(&name, &next).ok().and_then(|next| next.previous[..].try_into().ok());
+                return Ok(hash.and_then(|hash| rebuild(&name, number, hash, message)));
+            }
+            let last = self.stand_ins(&Original::cut(number), usize::MAX).await?.pop();
+            Ok(last.and_then(|(name, contents)| {
+                let (hash, message) = contents.split_first_chunk()?;
+                rebuild(&name, number, *hash, contents.slice_ref(message))
+            }))
+        })
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: every job has one result, within a bounded time, unless the term ends first.
 
+use futures_util::FutureExt;
 use protocol::error::ApiError;
 use protocol::metadata::backup::{Backup, Term};
 use protocol::metadata::image::MetadataImage;
@@ -127,12 +128,11 @@ impl Backups {
 
     async fn call_store(&self, backup: &Backup, job: StoreJob) -> Result<StoreDone, ApiError> {
         let archive = self.archive(backup).await?;
-        match job {
-            // It decrypts whole packs, and the steps of a cut must not wait for that.
-            StoreJob::Check(_) | StoreJob::Review(_) | StoreJob::Map { .. } | StoreJob::Repack(_) => {
-                self.off_shard(async move { run_store_job(&archive, job).await }).await
-            }
-            _ => run_store_job(&archive, job).await,
-        }
+        // These decrypt whole packs, and the steps of a cut must not wait for that.
+        let is_long =
+            matches!(job, StoreJob::Check(_) | StoreJob::Review(_) | StoreJob::Map { .. } | StoreJob::Repack(_));
+        // Boxed, so that it is compiled once.
+        let running = async move { run_store_job(&archive, job).await }.boxed();
+        if is_long { self.off_shard(running).await } else { running.await }
     }
 }

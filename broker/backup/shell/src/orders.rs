@@ -44,7 +44,7 @@ impl Backups {
             _ => BROKER_PATIENCE_MS,
         };
         if to == self.parts.me {
-            return within(patience_ms, &format!("broker {to}"), self.handle_request(request).boxed()).await;
+            return within(patience_ms, &format!("broker {to}"), self.handle_request(request)).await;
         }
         let call = |channel| async move { backup_nodes_client(channel).ask_broker(request).await };
         self.parts.transactions.peers.call(to, patience_ms, call).await
@@ -72,7 +72,12 @@ impl Backups {
         Ok(())
     }
 
-    pub async fn handle_request(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+    pub fn handle_request(&self, request: BrokerRequest) -> BoxFuture<'_, Result<BrokerResponse, ApiError>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(self.handle_request_unboxed(request))
+    }
+
+    async fn handle_request_unboxed(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
         let Parts { context, groups, transactions, links, .. } = &*self.parts;
         let image = links.image_from(BatchNo(request.batch_no)).await?;
         let unknown = || ApiError::new(ErrorCode::InvalidRequest, "this broker does not know the archivist's request");

@@ -1,5 +1,6 @@
 //! How a request reaches the coordinator of links, on this broker or another.
 
+use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::LinkId;
 use protocol::rpc::links::link_id;
@@ -52,20 +53,23 @@ impl Links {
     }
 
     /// Asks the coordinator, wherever it is. Creates `__links` if there is none.
-    pub(crate) async fn forward(
+    pub(crate) fn forward(
         &self,
         request: coordinator_request::Request,
-    ) -> Result<coordinator_response::Response, ApiError> {
-        let request = CoordinatorRequest { request: Some(request) };
-        let deadline = Instant::now() + Duration::from_millis(COORDINATOR_SEARCH_MS);
-        loop {
-            match self.forward_once(request.clone()).await {
-                Err(error) if is_elsewhere(&error) && Instant::now() < deadline => {
-                    sleep(Duration::from_millis(COORDINATOR_RETRY_MS)).await;
+    ) -> BoxFuture<'_, Result<coordinator_response::Response, ApiError>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(async move {
+            let request = CoordinatorRequest { request: Some(request) };
+            let deadline = Instant::now() + Duration::from_millis(COORDINATOR_SEARCH_MS);
+            loop {
+                match self.forward_once(request.clone()).await {
+                    Err(error) if is_elsewhere(&error) && Instant::now() < deadline => {
+                        sleep(Duration::from_millis(COORDINATOR_RETRY_MS)).await;
+                    }
+                    answer => return answer?.response.ok_or_else(mismatch),
                 }
-                answer => return answer?.response.ok_or_else(mismatch),
             }
-        }
+        })
     }
 
     async fn forward_once(&self, request: CoordinatorRequest) -> Result<CoordinatorResponse, ApiError> {

@@ -1,5 +1,6 @@
 //! Does what the coordinator of links asks of a broker.
 
+use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, LinkId};
 use protocol::metadata::image::MetadataImage;
@@ -27,7 +28,12 @@ impl Links {
         Ok(response)
     }
 
-    pub(crate) async fn carry_out(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+    pub(crate) fn carry_out(&self, request: BrokerRequest) -> BoxFuture<'_, Result<BrokerResponse, ApiError>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(self.carry_out_unboxed(request))
+    }
+
+    async fn carry_out_unboxed(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
         let Parts { me, context, admin, groups, transactions, .. } = &*self.parts;
         let link = link_id(&request.link_id)?;
         let image = self.image_from(BatchNo(request.batch_no)).await?;

@@ -5,6 +5,7 @@
 //! matter where a crash interrupts this.
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use protocol::metadata::image::MetadataImage;
@@ -59,7 +60,17 @@ async fn settle_all(context: &Context, image: &MetadataImage, term: Term) -> Res
 
 /// Holds a checked batch for `schema.topic` until ids are skipped, and refuses it if it has one of them, or one that the next skip
 /// would not cover.
-pub(crate) async fn admit(
+pub(crate) fn admit<'a>(
+    context: &'a Context,
+    image: &'a MetadataImage,
+    at: TopicPartition,
+    batch: Bytes,
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    // Boxed, so that it is compiled once, and writes to other topics need no memory for it.
+    Box::pin(admit_unboxed(context, image, at, batch))
+}
+
+async fn admit_unboxed(
     context: &Context,
     image: &MetadataImage,
     at: TopicPartition,

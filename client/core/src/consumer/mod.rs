@@ -26,6 +26,7 @@ use crate::error::{Effect, Error};
 use crate::limits;
 use fetcher::{Answer, ConsumerInner, Fetcher, State};
 use futures_util::Stream;
+use futures_util::future::BoxFuture;
 use group::GroupState;
 use parking_lot::Mutex;
 use positions::{Key, Positions, Reached, Settings};
@@ -38,6 +39,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::Notify;
+
+/// The offsets that leaders have listed, and the same as positions to read from.
+type Listed = (Offsets, BTreeMap<u32, Reached>);
 
 /// Reads partitions. It is a [`Stream`] of records; [`Consumer::recv`] returns the next one. Both are cancellation safe.
 pub struct Consumer {
@@ -293,21 +297,24 @@ impl Consumer {
         Ok(self.list_offsets(topic, partitions, start, true).await?.0)
     }
 
-    async fn list_offsets(
-        &self,
-        topic: &str,
-        partitions: Option<&[u32]>,
+    fn list_offsets<'a>(
+        &'a self,
+        topic: &'a str,
+        partitions: Option<&'a [u32]>,
         start: Start,
         current_only: bool,
-    ) -> Result<(Offsets, BTreeMap<u32, Reached>), Error> {
-        let (cluster, within_ms) = (&self.shared.cluster, self.shared.config.client.request_timeout_ms);
-        let known = cluster.topic(topic, within_ms).await?.id;
-        let outcome = self.ask_leaders(topic, partitions, start, current_only).await;
-        let is_gone = outcome.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopic));
-        if is_gone && cluster.current_topic(topic, within_ms).await?.id != known {
-            return self.ask_leaders(topic, partitions, start, current_only).await;
-        }
-        outcome
+    ) -> BoxFuture<'a, Result<Listed, Error>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(async move {
+            let (cluster, within_ms) = (&self.shared.cluster, self.shared.config.client.request_timeout_ms);
+            let known = cluster.topic(topic, within_ms).await?.id;
+            let outcome = self.ask_leaders(topic, partitions, start, current_only).await;
+            let is_gone = outcome.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopic));
+            if is_gone && cluster.current_topic(topic, within_ms).await?.id != known {
+                return self.ask_leaders(topic, partitions, start, current_only).await;
+            }
+            outcome
+        })
     }
 
     async fn ask_leaders(
@@ -316,7 +323,7 @@ impl Consumer {
         partitions: Option<&[u32]>,
         start: Start,
         current_only: bool,
-    ) -> Result<(Offsets, BTreeMap<u32, Reached>), Error> {
+    ) -> Result<Listed, Error> {
         let cluster = &self.shared.cluster;
         let mut open = self.partitions(topic, partitions).await?;
         let name: Arc<str> = topic.into();

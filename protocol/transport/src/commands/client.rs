@@ -4,6 +4,7 @@ use super::{ENVELOPE_BYTES_MAX, response, unexpected};
 use crate::channel::{Channel, admin_client};
 use crate::limits::{ADMIN_REQUEST_BYTES_MAX, COMMANDS_PER_STREAM_MAX, MESSAGE_FREE_BYTES};
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message;
 use protocol::error::{ApiError, Effect, ErrorCode};
@@ -195,16 +196,19 @@ impl Calls {
 
     /// Sends a command and waits for its outcome. If the caller stops waiting before the command is sent, the command
     /// is withdrawn. The node works on the command for at most `within`, counted from its arrival.
-    pub async fn execute(&self, command: AdminCommand, within: Duration) -> Result<AdminOutcome, Status> {
-        if command.encoded_len() + ENVELOPE_BYTES_MAX > MESSAGE_FREE_BYTES {
-            return self.execute_alone(command, within).await;
-        }
-        let mut slot = self.enter(Instant::now() + within);
-        let request = CommandRequest { id: slot.id, within_ms: 0, command: Some(command) };
-        if slot.requests.send(request).await.is_err() {
-            tracing::debug!(id = slot.id, "the stream ended before the command was sent");
-        }
-        (&mut slot.outcome).await.unwrap_or_else(|_| Err(ended()))
+    pub fn execute(&self, command: AdminCommand, within: Duration) -> BoxFuture<'_, Result<AdminOutcome, Status>> {
+        // Boxed, so that it is compiled once.
+        Box::pin(async move {
+            if command.encoded_len() + ENVELOPE_BYTES_MAX > MESSAGE_FREE_BYTES {
+                return self.execute_alone(command, within).await;
+            }
+            let mut slot = self.enter(Instant::now() + within);
+            let request = CommandRequest { id: slot.id, within_ms: 0, command: Some(command) };
+            if slot.requests.send(request).await.is_err() {
+                tracing::debug!(id = slot.id, "the stream ended before the command was sent");
+            }
+            (&mut slot.outcome).await.unwrap_or_else(|_| Err(ended()))
+        })
     }
 
     /// Sends a command on a stream of its own, because a large command may have to wait for the node's memory budget
