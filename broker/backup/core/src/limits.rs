@@ -55,7 +55,7 @@ pub const RELOAD_MS_MAX: Millis = 30_000;
 pub const ALL_KEEPS_MS: Millis = 60_000;
 
 /// A copy tells this many holes apart, since its row in every cut has them. The last one then stands for all later ones too, with the
-/// records between them, so the copy begins again in any log that has to be searched for them.
+/// records between them, so the copy begins again in any log that names no salvage or an earlier one.
 pub const HOLES_MAX: usize = 16;
 
 /// After `quorum recover`, the next cut of the earlier incarnation has to be overdue by this long, ms, before the archivist

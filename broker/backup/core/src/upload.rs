@@ -210,12 +210,15 @@ impl Part {
 
     /// Whether the log has to be read where the copy has holes, before this answer is taken.
     fn doubts_holes(&self, log: &Extract) -> bool {
-        self.checked.is_none() && self.compared_in != Some(log.leader_epoch.0) && holes::may_be_filled(&self.copy, log)
+        self.checked.is_none()
+            && self.compared_in != Some(log.leader_epoch.0)
+            && !holes::in_doubt(&self.copy, log).is_empty()
     }
 
     /// Passes the answer on, unless the log cannot be read there.
     async fn search_holes(&mut self, leader: Leader<'_>, log: Extract) -> Result<Extract, ApiError> {
-        self.filled = holes::first_filled(leader, self.at, &self.copy.holes, &log).await?;
+        let in_doubt = holes::in_doubt(&self.copy, &log);
+        self.filled = holes::first_filled(leader, self.at, &in_doubt, &log).await?;
         Ok(log)
     }
 

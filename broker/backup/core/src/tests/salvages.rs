@@ -41,6 +41,10 @@ fn salvage(world: &mut World, lost: Range<u64>) {
     (log.lost, log.salvaged_in) = (lost, log.leader_epoch);
 }
 
+fn hole(offsets: Range<u64>) -> pb::Hole {
+    pb::Hole { base: offsets.start, end: offsets.end, is_joined: false }
+}
+
 /// Elects a replica whose log differs only in its hole.
 fn replace_leader(world: &mut World, lost: Range<u64>, salvaged_in: u32) {
     world.elect(0, true);
@@ -205,7 +209,7 @@ fn the_holes_of_a_copy_are_filled_if_a_replica_that_has_missed_the_salvage_is_el
         world.produce(0, 10);
         salvage(&mut world, 42..45);
         world.run(&mut running, wait_ms);
-        assert_eq!(world.copy(0).holes, [pb::Hole { base: 42, end: 45 }]);
+        assert_eq!(world.copy(0).holes, [hole(42..45)]);
         replace_leader(&mut world, Range::default(), salvaged_in);
         world.run(&mut running, 2 * INTERVAL_MS);
         world.assert_backed_up();
@@ -253,9 +257,19 @@ fn a_copy_goes_on_in_any_log_that_has_its_holes_and_keeps_the_records_that_only_
 #[test]
 fn the_last_hole_of_a_copy_covers_those_that_it_has_no_room_for() {
     let (mut known, count) = (Vec::new(), HOLES_MAX as u64);
-    holes::add(&mut known, (0..count + 2).rev().map(|index| pb::Hole { base: 10 * index, end: 10 * index + 1 }));
+    holes::add(&mut known, (0..count + 2).rev().map(|index| hole(10 * index..10 * index + 1)));
     assert_eq!(known.len(), HOLES_MAX);
-    assert_eq!(known.last(), Some(&pb::Hole { base: 10 * (count - 1), end: 10 * (count + 1) + 1 }));
+    assert_eq!(known.last(), Some(&pb::Hole { is_joined: true, ..hole(10 * (count - 1)..10 * (count + 1) + 1) }));
+}
+
+#[test]
+fn the_records_between_joined_holes_do_not_make_a_copy_begin_again_after_another_salvage() {
+    let mut copy = pb::Copy { salvaged_in: 5, ..pb::Copy::default() };
+    holes::add(&mut copy.holes, (0..=HOLES_MAX as u64).map(|index| hole(10 * index..10 * index + 1)));
+    // This one begins before the joined hole, and merges with it.
+    holes::add(&mut copy.holes, [hole(10 * HOLES_MAX as u64 - 15..10 * HOLES_MAX as u64)]);
+    let searched = |salvaged_in| holes::in_doubt(&copy, &Extract { salvaged_in, ..Extract::default() }).len();
+    assert_eq!([0, 4, 5, 6].map(searched), [HOLES_MAX, HOLES_MAX, 0, HOLES_MAX - 1]);
 }
 
 #[test]
