@@ -167,8 +167,9 @@ fn superseded_warning(cut: &pb::Cut, floor: u64) -> Option<String> {
     let earlier = Some(cut.recovery?.superseded).filter(|earlier| *earlier >= floor.max(1))?;
     Some(format!(
         "cut {} lacks records that cut {earlier} has: a cluster without them has continued the backup after `quorum recover` or \
-         `dc failover`. If that was a clone, this cut has its old records, whatever its time; restore cut {earlier} or the last \
-         complete one before it",
+         `dc failover`. If that cluster has served your clients, keep to this cut, because cut {earlier} lacks all that they have \
+         written since. If it was a clone, this cut has old records whatever its time: restore cut {earlier} or the last complete \
+         one before it",
         cut.number
     ))
 }
