@@ -76,8 +76,9 @@ fn check_deletion_is_applied(on: &Deciding<'_>, topic: &Topic) -> Result<(), Api
     let image = on.draft.state();
     // The batch of the last deletion may never have been committed.
     let deleted_by = on.sessions.last_deletion.max(on.sessions.base).min(position(on.draft));
-    let has_replica = |broker: &BrokerId| topic.partitions.iter().any(|p| p.replicas.contains(broker));
-    let Some(behind) = on.sessions.yet_to_apply(image, deleted_by).into_iter().find(has_replica) else { return Ok(()) };
+    // An observer can lead too, once it is promoted.
+    let is_host = |broker: &BrokerId| topic.partitions.iter().flat_map(Partition::hosts).any(|host| host == *broker);
+    let Some(behind) = on.sessions.yet_to_apply(image, deleted_by).into_iter().find(is_host) else { return Ok(()) };
     let text = format!("broker {behind} may not know yet that the topic was deleted; try again, or stop that broker");
     Err(ApiError::new(ErrorCode::Overloaded, text))
 }

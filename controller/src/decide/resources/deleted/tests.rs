@@ -6,7 +6,7 @@ use crate::decide::command::{Command, Execute, Now};
 use crate::decide::sessions::{ClockOwner, Sessions};
 use crate::decide::tests::world::*;
 use protocol::ids::{LeaderEpoch, TopicPartition};
-use protocol::metadata::record::MetadataVersionFinalized;
+use protocol::metadata::record::{MetadataVersionFinalized, PartitionsChanged};
 use protocol::metadata::topics::TopicState;
 
 impl World {
@@ -136,6 +136,19 @@ fn a_topic_gets_no_other_name_while_a_replica_may_have_missed_its_deletion() {
     assert_eq!(world.refused(execute(renamed.clone())).code, ErrorCode::Overloaded, "also at the next controller");
     world.listen(100, &[1]);
     world.execute(renamed).expect("restored");
+}
+
+#[test]
+fn a_topic_gets_no_other_name_while_an_observer_may_have_missed_its_deletion() {
+    let mut world = World::of(2);
+    let at = world.topic("t", 1, 1, &[]);
+    let replica = world.partition(at).replicas[0].0;
+    let change = PartitionChange { observers: Some(vec![BrokerId(3 - replica)]), ..PartitionChange::default() };
+    world.apply(vec![Fact::PartitionsChanged(PartitionsChanged { topic: at.topic, changes: vec![change] })]);
+    world.delete("t");
+    world.listen(100, &[replica]);
+    let renamed = wire::RestoreTopicRequest { topic: "t".to_owned(), new_name: "u".to_owned(), ..Default::default() };
+    assert_eq!(world.refused(execute(renamed)).code, ErrorCode::Overloaded);
 }
 
 #[test]
