@@ -171,8 +171,8 @@ fn check_opening(image: &MetadataImage, restore: &Restore) -> Result<(), ApiErro
             "only {created} of its {count} topics exist; the same command continues the restore"
         )));
     }
-    // A link that is closed has taken its last cut, and the new owner would lack a topic that joined now.
-    let topics = image.backup.restoring.keys().filter_map(|id| image.topics.get(*id));
-    let mut joining = topics.filter(|topic| image.links.selecting(&topic.name).is_some_and(|link| link.state.owns()));
-    joining.try_for_each(|topic| guards::check_name(image, &topic.name))
+    // A link that is closed has taken its last cut, and the new owner would lack a topic that joined now. At a mirror the topic would
+    // stay outside the link for good, although the patterns say that it is copied.
+    let mut topics = image.backup.restoring.keys().filter_map(|id| image.topics.get(*id));
+    topics.try_for_each(|topic| guards::check_name(image, &topic.name))
 }

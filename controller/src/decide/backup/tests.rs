@@ -316,6 +316,27 @@ fn a_link_gets_a_restored_topic_only_when_it_opens_and_only_while_it_takes_write
 }
 
 #[test]
+fn a_restored_topic_does_not_open_outside_a_link_that_has_changed_its_owner_meanwhile() {
+    for (lost, is_excluded) in [(LinkState::Mirroring, false), (LinkState::Mirroring, true), (LinkState::Fenced, true)]
+    {
+        let mut world = World::of(3);
+        let link = |state, step, excluded: &[&str]| {
+            let excluded_topics = Patterns(excluded.iter().map(|name| (*name).to_owned()).collect());
+            let terms = Terms { topics: Patterns(vec!["shop*".to_owned()]), excluded_topics, ..Terms::default() };
+            vec![Fact::LinkSet(Link { terms, state, turn: 1, step, ..Link::default() })]
+        };
+        world.apply(link(LinkState::Owning, 1, &[]));
+        world.execute(restoring(1, false, 1, "shop")).expect("it begins");
+        world.apply(link(LinkState::Closed, 2, &[]));
+        world.apply(link(lost, 3, &[]));
+        assert_eq!(world.refused(execute(ending(1, false))).code, ErrorCode::ReadOnlyMirror);
+        world.apply(if is_excluded { link(lost, 4, &["shop"]) } else { link(LinkState::Owning, 4, &[]) });
+        world.execute(ending(1, false)).expect("it ends");
+        assert_eq!(world.image.links.of_topic(id_of(&world, "shop")).is_none(), is_excluded);
+    }
+}
+
+#[test]
 fn restores_of_one_cut_share_no_epochs_with_each_other_the_original_or_its_mirror() {
     let [one, other] = [1_000, u64::MAX].map(|seed| {
         let mut world = World::of(3);
