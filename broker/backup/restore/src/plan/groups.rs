@@ -2,6 +2,7 @@
 
 use archive::Host;
 use futures_util::future::try_join_all;
+use protocol::cluster_id::kafka_form;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
@@ -92,6 +93,12 @@ fn may_have_parted(image: &MetadataImage, found: &Found, topic: TopicId) -> bool
     restored_below > 0 && !is_cut_since
 }
 
+/// Whether the cut is that of another cluster. A mirror, its owner and their restores share the ids of topics, but each counts its own
+/// epochs and rewinds, so the cut's rows do not show where the logs have parted.
+fn is_of_another_cluster(image: &MetadataImage, found: &Found) -> bool {
+    !found.is_own && found.archive.history().cluster_id != kafka_form(image.cluster.cluster_id)
+}
+
 /// Whether the log may have lost records below `offset` since the cut, so that others have taken their place. The image has only the
 /// latest rewind and the latest unclean election, and the end of that election says nothing about an earlier one.
 fn may_have_lost(image: &MetadataImage, found: &Found, at: TopicPartition, offset: i64) -> bool {
@@ -141,6 +148,11 @@ fn chosen(draft: &mut Draft<'_>, found: &Found, patterns: &Patterns) -> Result<V
                     &format!("{} (group {})", named(image, at), group.group),
                     "after a rewind, an unclean election or a recovery since the cut, these offsets may name other records, and skip \
                      some; if so, use `seawall group reset-offsets` with a time before that",
+                ),
+                Some(_) if is_of_another_cluster(image, found) => draft.report.warn_of(
+                    name,
+                    "another cluster has committed these offsets. If a failover or a restore lies between the two, they may name \
+                     other records here, and skip some; if so, use `seawall group reset-offsets` with a time before that",
                 ),
                 Some(_) => {}
             }

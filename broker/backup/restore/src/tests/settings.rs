@@ -6,6 +6,7 @@ use archive::testing::{TestHost, block_on, keys, partition};
 use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
 use protocol::ids::LinkId;
+use protocol::metadata::backup::Backup;
 use protocol::metadata::links::{Link, LinkState, Patterns, Rewind, RewindTo, Terms};
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::record::{
@@ -284,6 +285,22 @@ fn doubted(world: &World) -> Vec<u32> {
     let request = RestoreBackupRequest { groups: vec!["billing".to_owned()], ..whole() };
     let response = world.plan(&request).unwrap().response();
     (0..2).filter(|number| warns(&response, &format!("orders/{number} (group billing)"))).collect()
+}
+
+#[test]
+fn offsets_from_the_backup_of_a_lost_owner_come_with_a_warning_although_nothing_was_rewound() {
+    let world = with_billing();
+    let request = RestoreBackupRequest { groups: vec!["billing".to_owned()], ..whole() };
+    assert!(warns(&world.plan(&request).unwrap().response(), "may name other records here"));
+    make_own(&world);
+    assert!(!warns(&world.plan(&request).unwrap().response(), "may name other records"));
+}
+
+/// Makes the backup that of the cluster itself.
+fn make_own(world: &World) {
+    let own =
+        Backup { store: "far".to_owned(), history: world.scribe.archive.id(), is_encrypted: true, ..Backup::default() };
+    world.site.0.lock().apply(Fact::BackupSet(own));
 }
 
 #[test]
