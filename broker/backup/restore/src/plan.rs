@@ -1,7 +1,7 @@
 //! Plans a restore, and executes the plan.
 //!
 //! Planning reads the store and the cluster, and has the controller try every command that it can try. It changes nothing. Executing
-//! pins the cut, and then gives the commands: passwords and quotas, configs, ACLs, offsets in existing topics, and new topics.
+//! pins the cut, and then gives the commands: denials, passwords, quotas, other ACLs, configs, offsets in existing topics, and new topics.
 //!
 //! Invariants: every command can be given again, so the same request continues a plan that was interrupted anywhere. No topic, ACL,
 //! user or quota is ever removed. The caller can log in and do afterwards what it could do before, unless a restored ACL denies it.
@@ -70,8 +70,9 @@ pub async fn plan(
         let catalog = found.chosen.state.catalog();
         rights::users(&mut draft, catalog, request)?;
         rights::quotas(&mut draft, catalog, request).await?;
-        configs::plan(&mut draft, catalog, request).await?;
+        // `allow.everyone.if.no.acl.found` would open whatever still lacks its ACLs.
         rights::acls(&mut draft, catalog, request).await?;
+        configs::plan(&mut draft, catalog, request).await?;
     }
     if !found.names.is_empty() {
         readers::check(&mut draft, &found, request, sets_rules && (is_whole || request.acls))?;

@@ -5,6 +5,7 @@ use access::{Acl, Effect, Principal};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::links::Patterns;
 use protocol::rpc::access as convert;
+use protocol::rpc::commands::AdminCommand;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::archive::v1::Catalog;
 use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
@@ -137,7 +138,7 @@ fn missing_acls(draft: &mut Draft<'_>, catalog: &Catalog) -> Result<[Vec<wire::A
     Ok([denying, allowing])
 }
 
-/// Denials come first, so that nobody may do more in between than before or after.
+/// Denials go before all other stages, so that no user gets a password back without them.
 pub(super) async fn acls(
     draft: &mut Draft<'_>,
     catalog: &Catalog,
@@ -146,11 +147,18 @@ pub(super) async fn acls(
     if !draft.is_whole && !request.acls {
         return Ok(());
     }
-    let missing = missing_acls(draft, catalog)?.concat();
-    for add in missing.chunks(RULES_PER_COMMAND) {
+    let [denying, allowing] = missing_acls(draft, catalog)?;
+    let (first, last) = (acl_stages(draft, &denying).await?, acl_stages(draft, &allowing).await?);
+    draft.stages = first.into_iter().chain(std::mem::take(&mut draft.stages)).chain(last).collect();
+    Ok(())
+}
+
+async fn acl_stages(draft: &Draft<'_>, acls: &[wire::Acl]) -> Result<Vec<Vec<AdminCommand>>, ApiError> {
+    let mut stages = Vec::new();
+    for add in acls.chunks(RULES_PER_COMMAND) {
         let command = wire::AlterAclsRequest { add: add.to_vec(), ..Default::default() };
         draft.try_out(wire::AlterAclsRequest { validate_only: true, ..command.clone() }.into()).await?;
-        draft.add_stage(vec![command.into()]);
+        stages.push(vec![command.into()]);
     }
-    Ok(())
+    Ok(stages)
 }

@@ -204,6 +204,27 @@ fn deleted_rules_come_back_and_new_ones_are_shown_and_kept() {
 }
 
 #[test]
+fn wherever_a_restore_is_interrupted_no_password_or_open_default_is_back_without_its_acls() {
+    for changes in 0..=4 {
+        let mut world = World::new(3);
+        world.back_up_settings(&PERMISSIVE);
+        let denial = wire::Acl { effect: "deny".to_owned(), ..acl("eve") };
+        world.scribe.catalog.acls = vec![acl("bob"), denial.clone()];
+        world.scribe.catalog.credentials = vec![rights::credential_wire("eve", &password(1))];
+        world.round();
+        PERMISSIVE[..2].iter().for_each(|(key, value)| world.site.0.lock().set(CLUSTER, key, value));
+        world.site.0.lock().changes_max = Some(changes);
+        let settings = configs(wire::ResourceKind::ResourceCluster, "");
+        let request = RestoreBackupRequest { acls: true, users: vec!["eve".to_owned()], ..settings };
+        assert_eq!(world.restore(&request).is_ok(), changes == 4);
+        let access = world.image().access;
+        let has = |acl: &wire::Acl| access.authorizer.acls.contains(&rights::acl(acl).unwrap());
+        assert!(access.credentials.of("eve").is_empty() || has(&denial), "after {changes}");
+        assert!(!access.authorizer.allows_without_acl || has(&acl("bob")), "after {changes}");
+    }
+}
+
+#[test]
 fn a_topic_gets_exactly_the_configs_that_it_had() {
     let mut world = World::new(3);
     world.scribe.catalog.topics[0].configs = entries(&[("segment.ms", "5000"), ("flush.ms", "100")]);
