@@ -15,6 +15,7 @@ mod groups;
 mod readers;
 mod report;
 mod request;
+mod revoked;
 mod rights;
 mod room;
 mod state_topics;
@@ -73,6 +74,7 @@ pub async fn plan(
         // `allow.everyone.if.no.acl.found` would open whatever still lacks its ACLs.
         rights::acls(&mut draft, catalog, request).await?;
         configs::plan(&mut draft, catalog, request).await?;
+        revoked::warn(&mut draft, &found, request).await;
     }
     if !found.names.is_empty() {
         readers::check(&mut draft, &found, request, sets_rules && (is_whole || request.acls))?;

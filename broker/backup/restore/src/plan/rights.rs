@@ -65,7 +65,7 @@ pub(super) fn users(draft: &mut Draft<'_>, catalog: &Catalog, request: &RestoreB
     Ok(())
 }
 
-fn quota_text(entity: &Entity, kind: QuotaKind) -> String {
+pub(super) fn quota_text(entity: &Entity, kind: QuotaKind) -> String {
     let wire::QuotaEntity { user, client_id, address } =
         convert::quota_wire(entity, kind, 0.0).entity.unwrap_or_default();
     let part = |(what, name): (&str, Option<String>)| {
@@ -114,7 +114,7 @@ pub(super) async fn quotas(
     Ok(())
 }
 
-fn acl_text(acl: &Acl) -> String {
+pub(super) fn acl_text(acl: &Acl) -> String {
     let wire::Acl { resource, pattern, name, principal, host, operation, effect } = wire::Acl::from(acl);
     format!("{effect} {principal} from {host} to {operation} {resource} {name} ({pattern})")
 }

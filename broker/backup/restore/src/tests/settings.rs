@@ -18,6 +18,7 @@ use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::archive::v1::History;
 use protocol::rpc::pb::archivist::v1::GroupNow;
+use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
 use protocol::rpc::pb::backup::v1::{ConfigChoice, RestoreBackupRequest, RestoreBackupResponse};
 use protocol::rpc::pb::cuts::v1::CommittedOffset;
 
@@ -222,6 +223,40 @@ fn wherever_a_restore_is_interrupted_no_password_or_open_default_is_back_without
         assert!(access.credentials.of("eve").is_empty() || has(&denial), "after {changes}");
         assert!(!access.authorizer.allows_without_acl || has(&acl("bob")), "after {changes}");
     }
+}
+
+#[test]
+fn rights_that_were_taken_away_after_the_cut_do_not_come_back_without_a_warning() {
+    let mut world = World::new(3);
+    world.back_up_settings(&[("super.users", "User:eve;User:root")]);
+    world.scribe.catalog.acls = vec![acl("bob"), acl("eve")];
+    let passwords = |users: &[(&str, u8)]| -> Vec<_> {
+        users.iter().map(|(user, key)| rights::credential_wire(user, &password(*key))).collect()
+    };
+    world.scribe.catalog.credentials = passwords(&[("bob", 1), ("eve", 1), ("root", 1)]);
+    let entity = Some(wire::QuotaEntity { user: Some("eve".to_owned()), ..Default::default() });
+    world.scribe.catalog.quotas = vec![wire::Quota { entity, kind: "producer_byte_rate".to_owned(), value: 1_000.0 }];
+    let earlier = RestoreBackupRequest { moment: Some(Moment::Cut(world.round())), ..whole() };
+    world.round();
+    assert!(!warns(&world.plan(&earlier).unwrap().response(), "after the cut"));
+
+    world.back_up_settings(&[("super.users", "User:root")]);
+    world.scribe.catalog.acls = vec![acl("bob"), wire::Acl { effect: "deny".to_owned(), ..acl("joe") }];
+    world.scribe.catalog.credentials = passwords(&[("bob", 1), ("root", 2)]);
+    world.scribe.catalog.quotas.clear();
+    world.round();
+    let response = world.plan(&earlier).unwrap().response();
+    for text in [
+        "with the old one again: eve, root",
+        "super users were removed after the cut, and come back: User:eve",
+        "ACLs were removed after the cut, and come back: allow User:eve",
+        "changed after the cut, and come back: user eve",
+        "are missing: deny User:joe",
+        "--cut 3",
+    ] {
+        assert!(warns(&response, text), "{text}: {:?}", response.warnings);
+    }
+    assert!(!warns(&response, "bob") && !warns(&world.plan(&whole()).unwrap().response(), "after the cut"));
 }
 
 #[test]
