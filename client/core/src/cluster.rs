@@ -531,11 +531,8 @@ impl Cluster {
         self.routes().main() != before.main()
     }
 
-    /// Fails with an error that is retried if this node is in a cluster that cannot have the client's coordinator.
-    pub(crate) async fn vet_coordinator(&self, node: &Node) -> Result<(), ApiError> {
-        if !self.routes().must_vet(node.endpoint()) {
-            return Ok(());
-        }
+    /// The id of this node's cluster. Fails with an error that is retried if that cannot have the client's coordinator.
+    pub(crate) async fn vet_coordinator(&self, node: &Node) -> Result<Option<Uuid>, ApiError> {
         // The coordinator's request has not been sent, so no failure here may leave its outcome open.
         let passed_over = |why: String| ApiError::new(ErrorCode::NotReachable, format!("{}: {why}", node.address()));
         let answer = node.clone().routing(self.routing_request(), self.routing_timeout()).await;
@@ -552,7 +549,7 @@ impl Cluster {
             // Otherwise a member could go on reading the former owner's records, and commit their offsets at the new one.
             self.learn(node.address(), answer, false).map_err(|error| passed_over(error.to_string()))?;
         }
-        Ok(())
+        Ok(theirs.cluster_id())
     }
 
     /// The first answer of the expected cluster, or of one that has taken over topics of `routes`. Bootstrap addresses may include those

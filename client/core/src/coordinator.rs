@@ -9,17 +9,20 @@ use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::metadata::record::Endpoint;
 use std::future::Future;
 use std::time::Duration;
+use uuid::Uuid;
 
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     cluster: Cluster,
     /// The broker that answered last, or the one that a later refusal named.
     known: Mutex<Option<Endpoint>>,
+    /// The address that has shown its routing last, and its cluster. It is forgotten at any failure, since an alias can be moved.
+    vetted: Mutex<Option<(Endpoint, Uuid)>>,
 }
 
 impl Coordinator {
     pub(crate) fn new(cluster: Cluster) -> Self {
-        Self { cluster, known: Mutex::default() }
+        Self { cluster, known: Mutex::default(), vetted: Mutex::default() }
     }
 
     /// Asks once, and follows hints to the right broker. After a failure the caller may ask again.
@@ -33,7 +36,7 @@ impl Coordinator {
         let mut hints = 0;
         loop {
             let node = self.node()?;
-            let answer = match self.cluster.vet_coordinator(&node).await {
+            let answer = match self.vet(&node).await {
                 Ok(()) => call(node.clone(), request.clone(), within).await,
                 Err(error) => Err(error),
             };
@@ -49,6 +52,7 @@ impl Coordinator {
                 }
                 Err(error) => error,
             };
+            *self.vetted.lock() = None;
             let follows = self.update_from_error(node.endpoint(), &error) && hints < COORDINATOR_HINTS_MAX;
             if !follows {
                 if error.code.next() != Next::GiveUp && self.cluster.routes().confines_coordinator() {
@@ -59,6 +63,17 @@ impl Coordinator {
             }
             hints += 1;
         }
+    }
+
+    /// Fails if the node may be another cluster's, and is not the right one to ask. An alias of the main cluster is checked only once.
+    async fn vet(&self, node: &Node) -> Result<(), ApiError> {
+        let (address, vetted) = (node.endpoint(), self.vetted.lock().clone());
+        let is_alias = vetted.is_some_and(|(at, id)| at == *address && self.cluster.routing().cluster_id() == Some(id));
+        if !is_alias && self.cluster.routes().must_vet(address) {
+            let cluster = self.cluster.vet_coordinator(node).await?;
+            *self.vetted.lock() = cluster.map(|id| (address.clone(), id));
+        }
+        Ok(())
     }
 
     /// Turns a mirror's refusal into one that is retried, if the mirror names the owner, or was asked only because it is among the

@@ -132,6 +132,7 @@ pub(crate) struct World {
     pub(crate) producer_ids: Option<i64>,
     /// The next request for a producer id reaches something that is not a broker.
     pub(crate) misroutes_init: bool,
+    pub(crate) routing_requests: u64,
     pub(crate) fetch_requests: u64,
     /// Offsets are listed as by release 0.3.
     pub(crate) omits_epoch_before: bool,
@@ -231,6 +232,7 @@ impl Fake {
             produce_requests: 0,
             producer_ids: Some(0),
             misroutes_init: false,
+            routing_requests: 0,
             fetch_requests: 0,
             omits_epoch_before: false,
             fetched: Vec::new(),
@@ -559,7 +561,8 @@ impl data::data_server::Data for Node {
     }
 
     async fn routing(&self, request: Request<data::RoutingRequest>) -> Result<Response<data::RoutingResponse>, Status> {
-        let world = self.fake.world.lock();
+        let mut world = self.fake.world.lock();
+        world.routing_requests += 1;
         let cut_off = world.cut_off.filter(|old| old.broker == self.id);
         let broker = |(id, address): (&u32, &SocketAddr)| data::RoutingBroker {
             id: *id,

@@ -157,6 +157,23 @@ async fn a_group_member_does_not_go_back_to_a_former_owner_while_the_new_one_is_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_coordinator_behind_an_alias_is_not_asked_for_its_routing_before_each_commit() {
+    const COMMITS: u64 = 20;
+    let (east, west) = linked().await;
+    name_link(&east, 1, false, &west);
+    let alias = east.bootstrap().replace("127.0.0.1", "localhost");
+    let mut consumer = Consumer::new(ConsumerConfig::new(&alias).unwrap());
+    consumer.subscribe("t", "g").await.unwrap();
+    for _ in 0..COMMITS {
+        east.append("t", 0, &batch("next"));
+        read(&mut consumer).await;
+        consumer.commit().await.unwrap();
+    }
+    let asked = east.world.lock().routing_requests;
+    assert!(asked < COMMITS, "{asked}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_admin_stays_at_a_mirror_that_sends_its_producer_to_the_owner() {
     let (east, west) = linked().await;
     redirect(&west, &east);
