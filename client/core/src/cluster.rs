@@ -295,7 +295,7 @@ impl Cluster {
     /// The answers are not kept, because an admin that knows the brokers tries their advertised addresses first, and may reach none.
     pub(crate) async fn refuse_namesake_afresh(&self, name: &str, deadline: Millis) -> Result<(), Error> {
         let config = &self.0.config;
-        if config.home_cluster.is_some() || config.bootstrap.len() < 2 {
+        if config.home_cluster.is_some() || self.routes().lists_one_cluster() {
             return Ok(());
         }
         let request = RoutingRequest { topics: vec![name.to_owned()], ..RoutingRequest::default() };

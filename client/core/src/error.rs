@@ -92,7 +92,7 @@ pub enum Error {
     SpansClusters { kind: &'static str, name: String, cluster: Uuid, topics: Vec<String> },
     /// The bootstrap addresses lead to two clusters that each have a topic of this name, and no link says which one is meant.
     #[error(
-        "topic {topic} is in no link, and clusters {} and {} each have one; set home.cluster to the one that you mean",
+        "topic {topic} is in no link, and clusters {} and {} each have one; set home.cluster to the one that you mean, or list only its addresses",
         clusters[0],
         clusters[1]
     )]

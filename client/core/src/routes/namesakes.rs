@@ -62,12 +62,17 @@ impl Routes {
         self.bootstrap.iter().any(|address| !self.clusters[self.main].is_stranger(address))
     }
 
+    /// Whether the bootstrap addresses are known to be of one cluster.
+    pub(crate) fn lists_one_cluster(&self) -> bool {
+        let mut known = self.clusters.iter().filter(|routing| routing.cluster_id().is_some());
+        self.bootstrap.len() < 2
+            || known.any(|routing| self.bootstrap.iter().all(|address| !routing.is_stranger(address)))
+    }
+
     /// If the bootstrap addresses may be of two linked clusters, those that the main one does not advertise.
     pub(crate) fn possible_peers(&self) -> Vec<Endpoint> {
         let main = &self.clusters[self.main];
-        let are_of_one = self.bootstrap.len() < 2
-            || self.clusters.iter().any(|routing| self.bootstrap.iter().all(|address| !routing.is_stranger(address)));
-        if are_of_one || self.is_stationary || main.links.is_empty() {
+        if self.lists_one_cluster() || self.is_stationary || main.links.is_empty() {
             return Vec::new();
         }
         self.bootstrap.iter().filter(|address| main.is_stranger(address)).cloned().collect()

@@ -354,6 +354,13 @@ fn a_client_with_the_addresses_of_one_cluster_asks_for_no_namesake() {
     }
 }
 
+#[test]
+fn several_addresses_count_as_those_of_one_cluster_only_once_it_has_advertised_them() {
+    let unanswered = Routes { bootstrap: vec![broker_of(EAST), broker_of(WEST)], ..Routes::stationary() };
+    assert!(!unanswered.lists_one_cluster() && !started_at(&[EAST, WEST]).lists_one_cluster());
+    assert!(started_at(&[EAST, EAST]).lists_one_cluster());
+}
+
 fn broker_of(cluster: u128) -> Endpoint {
     Endpoint { host: cluster.to_string(), port: 9002 }
 }
