@@ -97,6 +97,11 @@ impl Routes {
         self.clusters.len()
     }
 
+    /// Whether this is the first cluster, or one that a link has led the client to.
+    pub(crate) fn knows(&self, cluster: Uuid) -> bool {
+        self.clusters.iter().any(|routing| routing.cluster_id() == Some(cluster))
+    }
+
     pub(crate) fn main(&self) -> ClusterNo {
         self.main
     }

@@ -132,6 +132,8 @@ pub(crate) struct World {
     pub(crate) producer_ids: Option<i64>,
     /// The next request for a producer id reaches something that is not a broker.
     pub(crate) misroutes_init: bool,
+    /// So many requests for a producer id fail, with an error that allows a retry.
+    pub(crate) failing_inits: usize,
     pub(crate) routing_requests: u64,
     pub(crate) fetch_requests: u64,
     /// Offsets are listed as by release 0.3.
@@ -232,6 +234,7 @@ impl Fake {
             produce_requests: 0,
             producer_ids: Some(0),
             misroutes_init: false,
+            failing_inits: 0,
             routing_requests: 0,
             fetch_requests: 0,
             omits_epoch_before: false,
@@ -620,6 +623,10 @@ impl data::data_server::Data for Node {
         let mut world = self.fake.world.lock();
         if std::mem::take(&mut world.misroutes_init) {
             return Err(Status::unimplemented("no such service"));
+        }
+        if world.failing_inits > 0 {
+            world.failing_inits -= 1;
+            return Err(Status::unavailable("scripted"));
         }
         let given = world.producer_ids.as_mut().ok_or_else(|| Status::unimplemented("no such method"))?;
         *given += 1;

@@ -85,6 +85,25 @@ async fn a_mirror_that_names_no_owner_refuses_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_producer_takes_no_id_from_another_cluster_among_its_addresses() {
+    let (east, other) = (Fake::start(1).await, Fake::start(1).await);
+    east.topic("t", 1);
+    write(&producer(&east.bootstrap()), "first").await;
+    let both = [east.bootstrap(), other.bootstrap()].join(",");
+    // Chance decides which cluster a producer hears first.
+    let second = loop {
+        let second = producer(&both);
+        if second.prepare(&"t".into(), Duration::from_millis(50)).await.is_ok() {
+            break second;
+        }
+    };
+    east.world.lock().failing_inits = 1;
+    write(&second, "second").await;
+    assert_eq!(east.with("t", 0, |p| p.values()), ["first", "second"]);
+    assert_eq!(other.world.lock().producer_ids, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_member_is_sent_to_the_owner() {
     let (east, west) = linked().await;
     redirect(&west, &east);

@@ -1,4 +1,4 @@
-//! Gets the id of an idempotent producer from any broker. [`super::sequences`] explains how it is used.
+//! Gets the id of an idempotent producer from a broker of a cluster that it knows. [`super::sequences`] explains how it is used.
 //!
 //! Only clusters that are linked with each other are sure to give out different ids. So a producer that knows several clusters begins
 //! each partition with an id of that partition's cluster. The partition keeps it when it follows its link, so that retries are recognised.
@@ -9,7 +9,8 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::nodes::Node;
 use crate::retry::Dice;
-use crate::routes::ClusterNo;
+use crate::routes::{ClusterNo, Routes};
+use crate::routing::cluster_of;
 use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::rpc::pb::data::v1::{InitProducerRequest, RoutingRequest};
@@ -37,6 +38,8 @@ pub(super) async fn identify(shared: Arc<ProducerInner>, of: Option<ClusterNo>) 
         if shared.state.lock().closed {
             return;
         }
+        // No batch is sent meanwhile, so nothing else would tell of new brokers or of a failover.
+        shared.cluster.refresh_soon();
         let pause = shared.cluster.config().backoff.pause(attempt, &mut dice);
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
@@ -47,8 +50,9 @@ async fn new_id(cluster: &Cluster, of: Option<ClusterNo>) -> Result<Option<Produ
     let routes = cluster.routes();
     let routing = routes.cluster(of.unwrap_or(routes.main()));
     let mut nodes = cluster.candidates_of(routing);
-    nodes.retain(|node| (of.is_none() && !routes.has_home()) || !routing.is_stranger(node.endpoint()));
-    let (_, producer) = cluster.ask_among(nodes, InitProducerRequest {}, ask).await?;
+    nodes.retain(|node| of.is_none() || !routing.is_stranger(node.endpoint()));
+    let call = |node, request, within| ask_if_known(routes.clone(), node, request, within);
+    let (_, producer) = cluster.ask_among(nodes, InitProducerRequest {}, call).await?;
     if producer.is_some() {
         return Ok(producer);
     }
@@ -63,6 +67,24 @@ async fn new_id(cluster: &Cluster, of: Option<ClusterNo>) -> Result<Option<Produ
         tracing::warn!(target: LOG_TARGET, node, "the cluster is too old for enable.idempotence, so a retry may be stored twice");
     }
     Ok(producer)
+}
+
+/// Asks a node if it is in a known cluster. A bootstrap address can lead to any other, whose ids belong to other producers here.
+fn ask_if_known(
+    routes: Arc<Routes>,
+    node: Node,
+    request: InitProducerRequest,
+    within: Duration,
+) -> BoxFuture<'static, Result<Option<ProducerEpoch>, ApiError>> {
+    Box::pin(async move {
+        if routes.cluster(routes.main()).is_stranger(node.endpoint()) {
+            let answer = node.clone().routing(RoutingRequest::default(), within).await?;
+            if !cluster_of(&answer).is_ok_and(|cluster| routes.knows(cluster)) {
+                return Err(ApiError::new(ErrorCode::WrongLinkState, "no link has led the producer to its cluster"));
+            }
+        }
+        ask(node, request, within).await
+    })
 }
 
 /// Asks a node once it has answered a call that brokers of every release have.
