@@ -37,6 +37,12 @@ impl Coordinator {
         loop {
             let node = self.node()?;
             let answer = match self.vet(&node).await {
+                Ok(()) if self.cluster.routes().is_group_at_former_owner() => {
+                    // After a switchover, the routing soon shows a mirror.
+                    self.cluster.refresh_soon();
+                    let text = "the group's cluster has not heard that another one has taken over some of its topics";
+                    return Err(ApiError::new(ErrorCode::LinkClosed, text));
+                }
                 Ok(()) => call(node.clone(), request.clone(), within).await,
                 Err(error) => Err(error),
             };

@@ -230,7 +230,8 @@ impl Routes {
                 self.settle(&name, number);
             }
         }
-        let has_last_topic = was_held && !self.has_followed_topics(self.main) && self.has_followed_topics(number);
+        let may_leave = was_held || self.is_group_at_former_owner();
+        let has_last_topic = may_leave && !self.has_followed_topics(self.main) && self.has_followed_topics(number);
         if has_last_topic || self.has_taken_transactional_id(&theirs) {
             self.main = number;
         }
@@ -378,6 +379,29 @@ impl Routes {
         let lacks_copy =
             |name: &&str| self.is_left_to_home(name) || self.topic(name).is_some_and(|topic| !is_copied(name, topic));
         self.check_in_main("group", group, self.group_topics.iter().map(String::as_str).filter(lacks_copy))
+    }
+
+    /// Whether the group is held by some topics in a cluster that has lost others, and has not heard of it. If the group is in their
+    /// link, that cluster would acknowledge commits which never reach the owner. Only once it has heard can it tell.
+    pub(crate) fn is_group_at_former_owner(&self) -> bool {
+        self.taken_unnoticed().next().is_some()
+    }
+
+    /// Refuses a group at a former owner, and names the topics that have left.
+    pub(crate) fn check_owner(&self, group: &str) -> Result<(), Error> {
+        self.check_in_main("group", group, self.taken_unnoticed())
+    }
+
+    /// The group's topics that another cluster has taken over, while the main one still claims to own them.
+    fn taken_unnoticed(&self) -> impl Iterator<Item = &str> {
+        let main = &self.clusters[self.main];
+        self.group_topics.iter().map(String::as_str).filter(move |name| {
+            let Some(place) = self.places.get(*name).filter(|place| place.cluster != self.main) else { return false };
+            // Release 0.3 names no links, and the new owner may have deleted this one.
+            let of_copy = main.topic(name).filter(|copy| copy.id == place.id).map(|copy| copy.claim);
+            let claim = main.links.get(&place.link).map(|end| end.claim).or(of_copy);
+            claim.is_some_and(|claim| claim.is_owner && claim.turn < place.claim.turn)
+        })
     }
 
     fn check_in_main<'a>(

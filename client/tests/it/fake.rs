@@ -145,6 +145,8 @@ pub(crate) struct World {
     pub(crate) cut_off: Option<CutOff>,
     /// The turn of the link that all topics are in; 0: there is none.
     pub(crate) link_turn: u64,
+    /// The one topic that is outside the link.
+    pub(crate) local_topic: Option<&'static str>,
     pub(crate) is_mirror: bool,
     /// The link that the routing names; `None`: it names none, as in release 0.3.
     pub(crate) link: Option<data::RoutingLink>,
@@ -242,6 +244,7 @@ impl Fake {
             fetched_from: Vec::new(),
             cut_off: None,
             link_turn: 0,
+            local_topic: None,
             is_mirror: false,
             link: None,
             owner: None,
@@ -598,12 +601,19 @@ impl data::data_server::Data for Node {
                     .collect(),
             },
         };
+        let unlink = |topic: data::RoutingTopic| {
+            if world.local_topic == Some(topic.name.as_str()) {
+                data::RoutingTopic { link_turn: 0, is_mirror: false, link_id: Bytes::new(), ..topic }
+            } else {
+                topic
+            }
+        };
         Ok(Response::new(data::RoutingResponse {
             cluster_id: uuid_bytes(world.cluster_id),
             incarnation: 1,
             batch_no: world.batch_no,
             brokers: world.addresses.iter().map(broker).collect(),
-            topics: request.into_inner().topics.into_iter().map(topic).collect(),
+            topics: request.into_inner().topics.into_iter().map(topic).map(unlink).collect(),
             links: world.link.iter().cloned().collect(),
         }))
     }

@@ -176,6 +176,37 @@ async fn a_group_member_does_not_go_back_to_a_former_owner_while_the_new_one_is_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_member_with_a_local_topic_commits_nothing_at_a_former_owner() {
+    let (east, west) = linked().await;
+    east.topic("local", 1);
+    east.world.lock().local_topic = Some("local");
+    for (cluster, is_mirror, peer) in [(&east, false, &west), (&west, true, &east)] {
+        name_link(cluster, 1, is_mirror, peer);
+        cluster.append("t", 0, &batch("before"));
+    }
+    // So that the member begins at the owner.
+    west.kill(1).await;
+    let config = ConsumerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap();
+    let config = config.set("enable.auto.commit", "false").unwrap().set("request.timeout.ms", "3000").unwrap();
+    let mut consumer = Consumer::new(config);
+    consumer.subscribe(["t", "local"], "g").await.unwrap();
+    assert_eq!(read(&mut consumer).await, (0, "before".to_owned()));
+    set_role(&west, 2, false);
+    name_link(&west, 2, false, &east);
+    west.append("t", 0, &batch("after"));
+    west.restart(1).await;
+    east.kill(1).await;
+    assert_eq!(read(&mut consumer).await, (1, "after".to_owned()));
+
+    // East has not heard of the failover.
+    east.restart(1).await;
+    consumer.commit().await.unwrap_err();
+    assert!(east.world.lock().coordinator.groups["g"].offsets.is_empty());
+    let error = tokio::time::timeout(Duration::from_secs(10), consumer.recv()).await.expect("in time").unwrap_err();
+    assert!(matches!(&error, Error::SpansClusters { topics, .. } if *topics == ["t"]), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_coordinator_behind_an_alias_is_not_asked_for_its_routing_before_each_commit() {
     const COMMITS: u64 = 20;
     let (east, west) = linked().await;

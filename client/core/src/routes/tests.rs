@@ -226,6 +226,26 @@ fn a_transaction_needs_its_topics_at_its_coordinator_and_a_group_at_least_their_
 }
 
 #[test]
+fn a_group_that_a_local_topic_holds_at_a_former_owner_waits_until_that_has_heard() {
+    for release in [std::convert::identity::<Said>, Said::without_links] {
+        let mut routes = knowing([release(east_with_local())]);
+        routes.group_topics = ["t", "local"].map(str::to_owned).into();
+        assert!(!routes.is_group_at_former_owner());
+        let west = release(from(WEST).owns("dr", 2, EAST).topic("t", 7));
+        hear(&mut routes, west.clone());
+        assert!(matches!(routes.check_owner("g"), Err(Error::SpansClusters { topics, .. }) if topics == ["t"]));
+
+        let mut resubscribed = routes.clone();
+        resubscribed.group_topics.remove("local");
+        hear(&mut resubscribed, west);
+        assert_eq!((resubscribed.main(), resubscribed.is_group_at_former_owner()), (1, false));
+
+        hear(&mut routes, release(from(EAST).topic("local", 4).mirrors("dr", 2, WEST).topic("t", 7)));
+        assert_eq!((routes.main(), routes.is_group_at_former_owner()), (0, false));
+    }
+}
+
+#[test]
 fn a_transactional_id_follows_its_link_although_a_topic_stays_behind() {
     let mut routes = split();
     for (said, main) in [

@@ -65,6 +65,7 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
         rewind_number: 0,
         commit: None,
         looked_up_in: 0,
+        at_former_owner_since: None,
     };
     shared.state.lock().group.progress.forget_removal();
     let task = tokio::spawn(task.run());
@@ -124,6 +125,7 @@ struct Task {
     commit: Option<BoxFuture<'static, ()>>,
     /// The cluster in which the group was when its topics were last looked up.
     looked_up_in: ClusterNo,
+    at_former_owner_since: Option<Millis>,
 }
 
 impl Task {
@@ -331,9 +333,18 @@ impl Task {
         routes.check_group(&self.group.name)
     }
 
+    /// Fails once the group has waited for `request.timeout.ms` at a former owner, where it can neither commit nor get partitions.
+    fn check_owner(&mut self, now: Millis) -> Result<(), Error> {
+        let checked = self.shared.cluster.routes().check_owner(&self.group.name);
+        let since = self.at_former_owner_since.unwrap_or(now);
+        self.at_former_owner_since = checked.is_err().then_some(since);
+        if now - since < self.shared.config.client.request_timeout_ms { Ok(()) } else { checked }
+    }
+
     /// Fails if the membership cannot continue.
     fn on_heartbeat_response(&mut self, response: Result<HeartbeatResponse, ApiError>) -> Result<(), Error> {
         let now = self.shared.cluster.clock().now();
+        self.check_owner(now)?;
         let error = match response {
             Ok(HeartbeatResponse { epoch, interval_ms, assignment }) => {
                 self.check_clusters()?;
