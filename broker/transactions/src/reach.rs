@@ -7,7 +7,7 @@
 //! transaction, in an entry without partitions that older releases ignore, like those of [`crate::topic_ids`].
 
 use crate::limits::TOPIC_BYTES;
-use crate::lineage::LinkTurn;
+use crate::lineage::{Lineage, LinkTurn};
 use crate::links::{Links, Permits};
 use crate::transaction::TransactionMetadata;
 use kafka::messages::AddPartitionsToTxnTopic;
@@ -80,6 +80,14 @@ impl Links {
         let own = self.all.of_transactional_id(id).map(|link| link.id);
         let others = self.of_transaction(id, &self.reach_of(metadata)).into_iter().filter(|link| Some(link.id) != own);
         others.map(|link| LinkTurn { link: link.id, turn: link.turn }).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// What a switchover carries of an id's lineage. If the id has joined a link of its last commit, that link now hands the commit over.
+    pub(crate) fn carried(&self, id: &str, lineage: Lineage) -> Lineage {
+        let own = self.all.of_transactional_id(id).map(|link| LinkTurn { link: link.id, turn: link.turn });
+        let mut carried = lineage.imported();
+        carried.turns.retain(|then| Some(*then) != own);
+        carried
     }
 
     /// Whether one of a commit's links may have had another owner since. That one may lack the commit.

@@ -112,7 +112,7 @@ impl Coordinator {
             for (id, transaction) in idle.filter(|(id, _)| hold.carried_ids.matches(id)) {
                 let carried = transaction.metadata.clone().map(|all| TransactionMetadata {
                     reach: Reach::default(),
-                    lineage: all.lineage.imported(),
+                    lineage: self.settings.links.carried(id, all.lineage),
                     ..all
                 });
                 let value = change::record(id, carried.as_ref(), &[], &TiedTopics::default()).value;

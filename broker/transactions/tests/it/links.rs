@@ -194,6 +194,22 @@ fn a_switchover_of_its_id_does_not_acknowledge_a_commit_that_another_link_may_ha
 }
 
 #[test]
+fn a_switchover_acknowledges_a_commit_in_its_own_link_even_if_the_id_has_joined_that_since() {
+    for (version, ids) in [(3, "t"), (5, "t"), (3, "others"), (5, "others")] {
+        let (mut owner, producer) = World::with_lineage();
+        owner.link(link(LinkState::Owning, ids));
+        let next = owner.run(version, producer, true);
+        owner.link(link(LinkState::Closed, "t"));
+        let (carried, mut mirror) = (owner.carried(), World::new());
+        mirror.link(link(LinkState::TakingOver, "t"));
+        assert_eq!(mirror.import(&carried), Ok(LinkResponse::Imported));
+        mirror.link(Link { turn: 2, ..link(LinkState::Owning, "t") });
+        mirror.fail_over();
+        assert_eq!(mirror.end(version, producer, true), Ok(next));
+    }
+}
+
+#[test]
 fn a_new_mirror_forgets_the_ids_of_the_link_and_takes_no_damaged_ones() {
     let (mut world, producer) = World::in_transaction(5);
     let ongoing = world.log.last().and_then(|record| record.value.clone()).expect("it was appended");
