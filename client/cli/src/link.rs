@@ -142,7 +142,7 @@ pub struct Create {
     /// Accept that this cluster's own ACLs or settings allow what the source refuses
     #[arg(long)]
     allow_wider_access: bool,
-    /// Accept that both clusters have given out the same producer ids; restart this cluster's producers afterwards
+    /// Accept that the two clusters, or peers that they have had, have given out the same producer ids
     #[arg(long)]
     allow_same_producer_ids: bool,
     /// Only check; exits with 3 if the link could not be created

@@ -26,8 +26,8 @@ use protocol::rpc::pb::admin::v1::change_link_request::Change;
 
 impl Decide for wire::ChangeLinkRequest {
     fn check_fields(&self) -> Result<(), ApiError> {
-        if self.change.is_none() && self.peer_prefix == 0 {
-            return Err(ApiError::bad(ErrorCode::InvalidRequest, "change", "absent", "a change, or a peer_prefix"));
+        if self.change.is_none() && self.peer_prefix == 0 && self.prefixes.is_empty() {
+            return Err(ApiError::bad(ErrorCode::InvalidRequest, "change", "absent", "a change, or a prefix"));
         }
         links::link_id(&self.link_id).map(drop)
     }
@@ -44,6 +44,9 @@ impl Decide for wire::ChangeLinkRequest {
             let link = link()?;
             let limit = format!("{}, the present step of link {}", link.step, link.name);
             return Err(ApiError::bad(ErrorCode::WrongLinkState, "step", self.step, limit));
+        }
+        for known in on.draft.state().cluster.prefixes_to_learn(self.prefixes.iter().filter_map(links::known_prefix)) {
+            on.draft.push(Fact::PrefixLearned(known));
         }
         avoid_prefix(on.draft, self.peer_prefix)?;
         match &self.change {

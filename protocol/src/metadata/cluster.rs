@@ -1,6 +1,6 @@
 //! The cluster as a whole: identity, incarnation, finalized version, counters.
 
-use super::record::DataCentreLost;
+use super::record::{DataCentreLost, KnownPrefix};
 use crate::ids::{BrokerEpoch, LeaderEpoch};
 use crate::locality::DataCentre;
 use uuid::Uuid;
@@ -33,6 +33,9 @@ pub struct ClusterImage {
     /// The prefix of producer ids that replaces the one derived from the cluster's id. See [`Self::producer_prefix`].
     #[cfg_attr(feature = "testing", serde(skip))]
     pub chosen_prefix: Option<u16>,
+    /// The prefixes that the peers of links have named. They outlast the links, as the producers with those ids do.
+    #[cfg_attr(feature = "testing", serde(skip))]
+    pub known_prefixes: Vec<KnownPrefix>,
     /// The recovered incarnations that this one descends from, oldest first. Recoveries below `metadata.version` 9 add none.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub ancestors: Vec<u64>,

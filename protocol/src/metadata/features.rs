@@ -86,6 +86,7 @@ features! {
     9 JournalFileList "Noticing that a file of the flush journal was removed";
     9 TaggedExpiry "Topic ids for offsets with a client's own retention time";
     9 PurgedTopics "Remembering purged topics, so that a broker that was away deletes their logs";
+    9 KnownPrefixes "Remembering the prefixes of producer ids that links may have brought";
 }
 
 /// Lowest `metadata.version` that this build supports.

@@ -44,10 +44,7 @@ impl MetadataImage {
             Fact::TopicReplicationChanged(f) => self.fold_replication(f, delta),
             Fact::PartitionReplicationChanged(f) => self.fold_own_factor(f, delta),
             Fact::TopicUndeleted(f) => self.fold_undeletion(f.topic, &f.name, delta),
-            Fact::TopicDiscarded(f) => {
-                self.touch_topic(f.topic, delta);
-                self.topics.discard(f.topic);
-            }
+            Fact::TopicDiscarded(f) => self.fold_discard(f.topic, delta),
             Fact::TopicPurged(f) => self.fold_purge(f.topic, delta),
             Fact::ConfigSet(f) => {
                 self.fold_config(f.resource, &f.key, delta, |configs| configs.set(f.resource, &f.key, &f.value));
@@ -77,6 +74,7 @@ impl MetadataImage {
             Fact::PartitionsRewound(f) => self.fold_rewound(f, delta),
             Fact::PartitionsWaiting(f) => self.fold_waiting(f, delta),
             Fact::ProducerPrefixChosen(f) => self.update_cluster(delta, |c| c.chosen_prefix = Some(f.prefix)),
+            Fact::PrefixLearned(f) => self.update_cluster(delta, |c| c.known_prefixes.push(f.clone())),
             Fact::BackupSet(f) => self.fold_backup(f, delta),
             Fact::TermBegan(f) => self.fold_term(*f, delta),
             Fact::TenureBegan(f) => self.fold_tenure(*f, delta),
@@ -101,6 +99,11 @@ impl MetadataImage {
         self.mark_if_copy(fact.topic);
         self.fold_membership(fact.topic, None, delta);
         self.topics.delete(fact.topic, fact.at_ms);
+    }
+
+    fn fold_discard(&mut self, topic: TopicId, delta: &mut Delta) {
+        self.touch_topic(topic, delta);
+        self.topics.discard(topic);
     }
 
     fn fold_undeletion(&mut self, topic: TopicId, name: &str, delta: &mut Delta) {

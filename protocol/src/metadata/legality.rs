@@ -88,6 +88,7 @@ impl MetadataImage {
             Fact::PartitionsWaiting(f) => self.check_waiting(f),
             Fact::ConfigChosen(f) => self.check_chosen(f),
             Fact::ProducerPrefixChosen(f) => self.check_prefix(f.prefix),
+            Fact::PrefixLearned(f) => self.cluster.check_learned(f),
             Fact::BackupSet(f) => self.check_backup(f),
             Fact::TermBegan(f) => self.check_term(f),
             Fact::RestoreBegan(f) => self.check_restore(f),

@@ -7,27 +7,17 @@
 use super::batch::chain;
 use super::cluster::ClusterImage;
 use super::features::Feature;
+use super::legality::{Verdict, ensure};
+use super::record::KnownPrefix;
 use crate::ids::BrokerEpoch;
-use crate::limits::{DERIVED_PREFIX_MAX, PREFIX_STEP_MAX, PRODUCER_PREFIX_MAX};
-use uuid::Uuid;
+use crate::limits::{DERIVED_PREFIX_MAX, KNOWN_PREFIXES_MAX, PREFIX_STEP_MAX, PRODUCER_PREFIX_MAX};
+use std::collections::BTreeSet;
 
 /// The bits between the prefix and the counter.
 const EPOCH_BITS: u32 = 20;
 const COUNTER_BITS: u32 = 32;
 
-/// A number from 1 to `max` that follows from a cluster's id.
-fn derived(cluster_id: Uuid, salt: u64, max: u16) -> u16 {
-    // The low bits of FNV-1a depend only on the low bits of its input.
-    let hash = chain(salt, cluster_id.as_bytes());
-    1 + u16::try_from((hash ^ (hash >> 32)) % u64::from(max)).expect("it is below a u16")
-}
-
 impl ClusterImage {
-    /// The prefix with which the cluster with this id has begun.
-    pub fn first_prefix_of(cluster_id: Uuid) -> u16 {
-        derived(cluster_id, 0, DERIVED_PREFIX_MAX)
-    }
-
     /// The prefix of a producer id. None for a batch without a producer.
     pub fn prefix_of(producer_id: i64) -> Option<u32> {
         u32::try_from(producer_id >> (EPOCH_BITS + COUNTER_BITS)).ok()
@@ -47,14 +37,33 @@ impl ClusterImage {
         if !self.allows(Feature::ClusterLinks) {
             return 0;
         }
-        self.chosen_prefix.unwrap_or_else(|| Self::first_prefix_of(self.cluster_id))
+        self.chosen_prefix.unwrap_or_else(|| self.derived(0, DERIVED_PREFIX_MAX))
     }
 
     /// The prefix to choose if a peer has the same. The step depends on the cluster, so that two which both move end up apart. None: there
     /// is no higher one.
     pub fn next_prefix(&self) -> Option<u16> {
-        let step = derived(self.cluster_id, self.base_prefix().into(), PREFIX_STEP_MAX);
+        let step = self.derived(self.base_prefix().into(), PREFIX_STEP_MAX);
         (self.producer_prefix() + step <= PRODUCER_PREFIX_MAX).then(|| self.base_prefix() + step)
+    }
+
+    /// Those of `named` that this cluster has yet to remember, and has room for.
+    pub fn prefixes_to_learn(&self, named: impl IntoIterator<Item = KnownPrefix>) -> Vec<KnownPrefix> {
+        let room = if self.allows(Feature::KnownPrefixes) { KNOWN_PREFIXES_MAX - self.known_prefixes.len() } else { 0 };
+        let new: BTreeSet<_> = named.into_iter().filter(|one| !self.known_prefixes.contains(one)).collect();
+        new.into_iter().take(room).collect()
+    }
+
+    pub(super) fn check_learned(&self, new: &KnownPrefix) -> Verdict {
+        let has_room = self.known_prefixes.len() < KNOWN_PREFIXES_MAX;
+        ensure(has_room && !self.known_prefixes.contains(new), || format!("{new:?} twice, or beyond the limit"))
+    }
+
+    /// A number from 1 to `max` that follows from the cluster's id.
+    fn derived(&self, salt: u64, max: u16) -> u16 {
+        // The low bits of FNV-1a depend only on the low bits of its input.
+        let hash = chain(salt, self.cluster_id.as_bytes());
+        1 + u16::try_from((hash ^ (hash >> 32)) % u64::from(max)).expect("it is below a u16")
     }
 
     /// The first of the 2^32 producer ids of the process with this broker epoch. None: ids would be negative, or the process is so much
@@ -73,7 +82,6 @@ impl ClusterImage {
 mod tests {
     use super::*;
     use crate::metadata::record::METADATA_VERSION_MAX;
-    use std::collections::BTreeSet;
     use uuid::Uuid;
 
     fn cluster(id: u128, metadata_version: u16) -> ClusterImage {
@@ -107,6 +115,19 @@ mod tests {
             last = first + i64::from(u32::MAX);
         }
         assert_eq!(image.first_producer_id(BrokerEpoch(1)), None, "its ids could be those of a later process");
+    }
+
+    #[test]
+    fn a_prefix_is_learned_once_and_only_while_there_is_room() {
+        let named =
+            || [1, 1].into_iter().chain(1..=2_000).map(|prefix| KnownPrefix { cluster: "a".to_owned(), prefix });
+        assert!(cluster(1, Feature::KnownPrefixes.since() - 1).prefixes_to_learn(named()).is_empty());
+        let mut image = cluster(1, METADATA_VERSION_MAX);
+        for new in image.prefixes_to_learn(named()) {
+            image.check_learned(&new).expect("it is new, and fits");
+            image.known_prefixes.push(new);
+        }
+        assert_eq!((image.known_prefixes.len(), image.prefixes_to_learn(named()).len()), (KNOWN_PREFIXES_MAX, 0));
     }
 
     #[test]

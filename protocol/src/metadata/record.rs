@@ -113,6 +113,8 @@ pub enum Fact {
     RestoreMirrored(RestoreMirrored),
     /// A mirror shows its clients later leader epochs of the source. Its leaders go on in their own.
     EpochsShown(EpochsShown),
+    /// The peer of a link has named a prefix of producer ids.
+    PrefixLearned(KnownPrefix),
 }
 
 impl Fact {
@@ -533,6 +535,15 @@ pub struct ConfigChosen {
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct ProducerPrefixChosen {
     /// The new [`ClusterImage::chosen_prefix`](super::cluster::ClusterImage::chosen_prefix).
+    pub prefix: u16,
+}
+
+/// A cluster has given out producer ids with a prefix.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct KnownPrefix {
+    /// Its id, as Kafka clients see it.
+    pub cluster: String,
     pub prefix: u16,
 }
 

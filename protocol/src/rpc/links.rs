@@ -6,13 +6,27 @@ use crate::error::{ApiError, ErrorCode};
 use crate::ids::LinkId;
 use crate::limits::{
     LINK_LAG_MS_MAX, LINK_LAG_MS_MIN, LINK_NAME_BYTES_MAX, LINK_PATTERN_BYTES_MAX, LINK_PATTERNS_MAX,
-    LINK_WIDER_ACLS_MAX, PEER_CLUSTER_BYTES_MAX,
+    LINK_WIDER_ACLS_MAX, PEER_CLUSTER_BYTES_MAX, PRODUCER_PREFIX_MAX,
 };
 use crate::metadata::links::{
     AwaitedCoordinators, Link, LinkAccess, LinkState, Patterns, PeerKind, Terms, WiderRights,
 };
+use crate::metadata::record::KnownPrefix;
 use bytes::Bytes;
 use std::fmt::Display;
+
+impl From<&KnownPrefix> for wire::KnownPrefix {
+    fn from(known: &KnownPrefix) -> Self {
+        Self { cluster_id: known.cluster.clone(), prefix: known.prefix.into() }
+    }
+}
+
+/// None unless it names a cluster and a prefix. Kafka has none, and names 0.
+pub fn known_prefix(named: &wire::KnownPrefix) -> Option<KnownPrefix> {
+    let prefix = u16::try_from(named.prefix).ok().filter(|prefix| (1..=PRODUCER_PREFIX_MAX).contains(prefix))?;
+    let is_cluster = (1..=PEER_CLUSTER_BYTES_MAX).contains(&named.cluster_id.len());
+    is_cluster.then(|| KnownPrefix { cluster: named.cluster_id.clone(), prefix })
+}
 
 impl From<&Terms> for wire::LinkTerms {
     fn from(terms: &Terms) -> Self {

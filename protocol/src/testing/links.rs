@@ -6,7 +6,7 @@ use crate::limits::LINK_EPOCH_GAP;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::links::{Link, LinkState, Patterns, Rewind, RewindTo, Terms};
 use crate::metadata::record::{
-    ConfigChosen, EpochsRaised, EpochsShown, Fact, LinkRemoved, PartitionsRewound, PartitionsWaiting,
+    ConfigChosen, EpochsRaised, EpochsShown, Fact, KnownPrefix, LinkRemoved, PartitionsRewound, PartitionsWaiting,
     ProducerPrefixChosen, RaisedEpoch, RestoreMirrored, RewoundPartition, ShownPartition, TopicLinked,
 };
 use uuid::Uuid;
@@ -20,6 +20,11 @@ impl FactGen {
             0..5 => self.link_set(image),
             5 => Some(Fact::LinkRemoved(LinkRemoved { link: LINK })),
             6 => Some(Fact::ProducerPrefixChosen(ProducerPrefixChosen { prefix: image.cluster.next_prefix()? })),
+            7 => {
+                let known =
+                    KnownPrefix { cluster: "east".to_owned(), prefix: 1 + u16::try_from(self.rng.below(8)).ok()? };
+                image.cluster.prefixes_to_learn([known]).pop().map(Fact::PrefixLearned)
+            }
             _ => self.of_linked_topic(image),
         }
     }

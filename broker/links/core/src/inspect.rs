@@ -6,11 +6,10 @@ use crate::catalog::rights::Comparison;
 use crate::catalog::seen::Seen;
 use crate::catalog::{self, Reader, topics};
 use crate::limits::{FINDINGS_LISTED_MAX, MIRROR_PARTITIONS_MAX, PEER_GAPS_MAX};
+use crate::prefixes;
 use crate::state_topics::{self, Concern};
-use protocol::cluster_id;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::limits::{LINKS_MAX, PEER_CLUSTER_BYTES_MAX};
-use protocol::metadata::cluster::ClusterImage;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, PeerKind, Terms};
@@ -20,15 +19,13 @@ use protocol::rpc::pb::admin::v1::{LinkTerms, MirrorAccess};
 use protocol::rpc::pb::link::v1::{Catalog, Gap, Identity, InspectRequest, InspectResponse};
 use protocol::rpc::pb::links::v1::{CreateLinkRequest, CreateLinkResponse};
 
-/// The kind of gap that `--allow-same-producer-ids` accepts.
-const PRODUCER_IDS: &str = "producer-ids";
-
 /// Who this cluster is.
 pub fn identity(image: &MetadataImage) -> Identity {
     Identity {
         cluster_id: catalog::cluster_id(image),
         is_kafka: false,
         producer_prefix: image.cluster.producer_prefix().into(),
+        known_prefixes: image.cluster.known_prefixes.iter().map(Into::into).collect(),
     }
 }
 
@@ -109,8 +106,7 @@ pub fn answer(
         });
         return Ok(InspectResponse { gaps, has_judged_offer: true, ..response });
     }
-    let mut gaps = beside_others(image, &request.name, &terms, "the source");
-    gaps.extend(request.from.as_ref().and_then(|mirror| beside_other_peers(image, mirror, "the source")));
+    let gaps = beside_others(image, &request.name, &terms, "the source");
     Ok(InspectResponse { catalog: Some(catalog::of_image(image, &terms, None, reader)), gaps, ..response })
 }
 
@@ -152,15 +148,8 @@ pub fn judge(
     } else {
         let catalog = inspected.catalog.as_ref().ok_or_else(|| lacks("its topics"))?;
         response.gaps = beside_others(image, &request.name, &terms, "this cluster");
-        response.gaps.extend(of_peer(image, &terms, peer));
-        response.gaps.extend(beside_other_peers(image, peer, "this cluster"));
+        response.gaps.extend(of_peer(image, &terms, peer, request.allow_same_producer_ids));
         response.gaps.extend(reported(&inspected.gaps));
-        // Brokers give ids out without storing anything, and a producer can have one before there is any topic.
-        for gap in response.gaps.iter_mut().filter(|gap| gap.kind == PRODUCER_IDS && !request.allow_same_producer_ids) {
-            gap.message +=
-                ", or their records can pass for retries and be lost. Accept that with --allow-same-producer-ids";
-            gap.is_blocking = true;
-        }
         response.groups = inspected.groups.iter().filter(|group| terms.groups.matches(group)).cloned().collect();
         judge_catalog(image, &terms, catalog, request.allow_wider_access, &mut response);
     }
@@ -194,30 +183,25 @@ pub(crate) fn reported(gaps: &[Gap]) -> impl Iterator<Item = Gap> {
     )
 }
 
-fn of_peer(image: &MetadataImage, terms: &Terms, peer: &Identity) -> Option<Gap> {
+fn of_peer(image: &MetadataImage, terms: &Terms, peer: &Identity, allows_same_ids: bool) -> Option<Gap> {
     if peer.is_kafka {
         let message =
             "Apache Kafka cannot be made to stop its producers, so the bound could not be enforced. Leave it out";
         return terms.max_lag_ms.map(|_| blocking("max-lag", "--max-lag", message.to_owned()));
     }
-    let message = "both clusters give out ids with this prefix. This one will take another; restart its idempotent and transactional producers before they use the link's topics";
-    (peer.producer_prefix == u32::from(image.cluster.producer_prefix()))
-        .then(|| warning(PRODUCER_IDS, &format!("prefix {}", peer.producer_prefix), message.to_owned()))
-}
-
-/// Finds a third cluster with the producer ids of `peer`. Switches would bring both clusters' producers here, with their ids.
-fn beside_other_peers(image: &MetadataImage, peer: &Identity, cluster: &str) -> Option<Gap> {
-    let has_same_ids = |link: &&Link| {
-        let prefix = cluster_id::parse(&link.peer_cluster).map(|id| u32::from(ClusterImage::first_prefix_of(id)));
-        link.peer_kind == PeerKind::Seawall
-            && link.peer_cluster != peer.cluster_id
-            && prefix == Ok(peer.producer_prefix)
-    };
-    let name = &image.links.iter().find(has_same_ids)?.name;
+    let (ours, theirs) = prefixes::clash(image, peer)?;
+    let subject = format!("prefix {}", ours.prefix);
     let message = format!(
-        "the peer of link {name} in {cluster} also gives out ids with this prefix. Let the producers of the two links share no topic"
+        "the link can bring together producers of the clusters {} and {}, which have both given out ids with this prefix. Before they use its topics, restart the producers of one, with new transactional ids",
+        ours.cluster,
+        shown(&theirs.cluster)
     );
-    Some(warning(PRODUCER_IDS, &format!("prefix {}", peer.producer_prefix), message))
+    // Brokers give ids out without storing anything, and a producer can have one before there is any topic.
+    if !allows_same_ids {
+        let cost = "or their records can pass for retries and be lost. Accept that with --allow-same-producer-ids";
+        return Some(blocking("producer-ids", &subject, format!("{message}, {cost}")));
+    }
+    Some(warning("producer-ids", &subject, message))
 }
 
 fn judge_catalog(
@@ -299,7 +283,6 @@ mod tests {
     use super::*;
     use crate::catalog::testing::*;
     use protocol::metadata::links::LinkState;
-    use protocol::metadata::record::Fact;
     use protocol::rpc::pb::admin::v1::{Acl, Quota, QuotaEntity};
     use protocol::rpc::pb::link::v1::CatalogTopic;
 
@@ -348,26 +331,6 @@ mod tests {
         assert!(refusal.message.contains("--allow-same-producer-ids"), "{refusal}");
         let accepting = CreateLinkRequest { allow_same_producer_ids: true, ..request("new", false) };
         judge(&mirror.image, &accepting, &inspected).expect("it is accepted");
-    }
-
-    #[test]
-    fn a_cluster_does_not_get_two_peers_with_the_same_producer_ids_unless_that_is_accepted() {
-        let third = identity(&Cluster::new(3).image);
-        for is_at_source in [false, true] {
-            let (mut source, mut mirror) = (source(), Cluster::new(2));
-            let (between, other) = if is_at_source { (&mut source, &mut mirror) } else { (&mut mirror, &mut source) };
-            between.set_link(LinkState::Owning, Terms { topics: patterns(&["wages"]), ..Terms::default() });
-            between.apply(Fact::LinkSet(Link { peer_cluster: third.cluster_id.clone(), step: 2, ..between.link() }));
-            assert_eq!(beside_other_peers(&between.image, &third, "it"), None, "two links may have the same peer");
-            other.image.cluster.chosen_prefix = u16::try_from(third.producer_prefix).ok();
-            let (from, terms) = (Some(identity(&mirror.image)), Some((&terms()).into()));
-            let asked = InspectRequest { from, terms, name: "new".to_owned(), offer: None };
-            let inspected = answer(&source.image, &asked, &OVER_TLS).expect("the request is sound");
-            let refusal = judge(&mirror.image, &request("new", false), &inspected).expect_err("their ids would meet");
-            assert!(refusal.message.contains("link dr") && refusal.message.contains("--allow-same"), "{refusal}");
-            let accepting = CreateLinkRequest { allow_same_producer_ids: true, ..request("new", false) };
-            judge(&mirror.image, &accepting, &inspected).expect("it is accepted");
-        }
     }
 
     #[test]
@@ -452,7 +415,7 @@ mod tests {
         };
         let kafka = InspectResponse {
             has_judged_offer: false,
-            identity: Some(Identity { cluster_id: "kafka".to_owned(), is_kafka: true, producer_prefix: 0 }),
+            identity: Some(Identity { cluster_id: "kafka".to_owned(), is_kafka: true, ..Identity::default() }),
             catalog: Some(catalog),
             groups: Vec::new(),
             gaps: vec![warning("share-group", "group shop.queue", "it is not copied".to_owned())],

@@ -18,6 +18,7 @@ mod lane;
 pub mod limits;
 mod members;
 mod pending;
+mod prefixes;
 mod run;
 mod state_topics;
 mod store;

@@ -105,7 +105,7 @@ impl Layout {
     }
 
     pub(super) fn identity(&self) -> Identity {
-        Identity { cluster_id: self.cluster_id.clone(), is_kafka: true, producer_prefix: 0 }
+        Identity { cluster_id: self.cluster_id.clone(), is_kafka: true, ..Identity::default() }
     }
 }
 

@@ -30,6 +30,7 @@ fn request(world: &World, change: Change) -> wire::ChangeLinkRequest {
         step: world.image.links.get(LINK).map_or(0, |link| link.step),
         change: Some(change),
         peer_prefix: 0,
+        prefixes: Vec::new(),
     }
 }
 
@@ -473,6 +474,17 @@ fn the_prefix_of_producer_ids_rises_once_if_the_peer_has_the_same() {
     let second = world.image.cluster.producer_prefix();
     world.execute(asked).expect("it needs no change");
     assert!(second > first && world.image.cluster.producer_prefix() == second);
+}
+
+#[test]
+fn a_prefix_that_the_peer_has_named_is_remembered_once_and_outlasts_the_link() {
+    let mut world = mirror();
+    let prefixes = [7, 0, 7, 70_000].map(|prefix| wire::KnownPrefix { cluster_id: "east".to_owned(), prefix }).to_vec();
+    let asked = wire::ChangeLinkRequest { change: None, prefixes, ..request(&world, rewind(1, 0)) };
+    world.execute(asked.clone()).expect("it needs no change");
+    world.execute(asked).expect("it may be repeated");
+    change(&mut world, Change::Remove(wire::RemoveLink {}));
+    assert_eq!(world.image.cluster.known_prefixes.iter().map(|known| known.prefix).collect::<Vec<_>>(), [7]);
 }
 
 #[test]

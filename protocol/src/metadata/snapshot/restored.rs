@@ -14,7 +14,7 @@ use super::super::legality::{Verdict, check_lists, ensure};
 use super::super::links::{ForeignLogRestored, Link, SpentEpochsRestored};
 use super::super::purged_topics::PurgedTopic;
 use super::super::record::{
-    BrokerRef, ConfigChosen, ConfigResource, ConfigSet, DataCentreLost, FactTooNew, GroupConfigChanged,
+    BrokerRef, ConfigChosen, ConfigResource, ConfigSet, DataCentreLost, FactTooNew, GroupConfigChanged, KnownPrefix,
     ListenersAnnounced, METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionReplicationChanged, ProducerPrefixChosen,
     TopicFollowsGoal, TopicLinked, UncleanElection,
 };
@@ -91,6 +91,8 @@ pub enum Restored {
     LossyRestored(LossyRestored),
     /// One of the latest purged topics.
     PurgeRestored(PurgedTopic),
+    /// A prefix of producer ids that the peer of a link has named.
+    KnownPrefixRestored(KnownPrefix),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -199,6 +201,7 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         .chain(image.links.stored_choices().map(Restored::ChoiceRestored))
         .chain(image.links.stored_spent_epochs().map(Restored::SpentEpochsRestored))
         .chain(prefix)
+        .chain(cluster.known_prefixes.iter().cloned().map(Restored::KnownPrefixRestored))
         .chain(of_backup(backup))
         .chain(events.iter().cloned().map(Restored::EventRestored))
 }
@@ -217,6 +220,7 @@ fn of_cluster(cluster: &ClusterImage) -> impl Iterator<Item = Restored> {
         lossless_since: None,
         lossy_at_ms: None,
         chosen_prefix: None,
+        known_prefixes: Vec::new(),
         ancestors: Vec::new(),
         ..cluster.clone()
     };
@@ -332,6 +336,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
         Restored::LinkedTopicRestored(f) => image.restore_membership(f),
         Restored::ForeignLogRestored(f) => image.restore_foreign_log(f),
         Restored::PrefixRestored(f) => restore_prefix(image, f.prefix),
+        Restored::KnownPrefixRestored(f) => restore_known_prefix(&mut image.cluster, f),
         Restored::BackupRestored(f) => image.backup.restore_backup(f),
         Restored::TermRestored(f) => image.backup.restore_term(f),
         Restored::TenureRestored(f) => image.backup.restore_tenure(f),
@@ -424,6 +429,12 @@ fn restore_prefix(image: &mut MetadataImage, prefix: u16) -> Verdict {
     ensure(image.cluster.chosen_prefix.is_none(), || "the producer prefix twice".to_owned())?;
     image.check_prefix(prefix)?;
     image.cluster.chosen_prefix = Some(prefix);
+    Ok(())
+}
+
+fn restore_known_prefix(cluster: &mut ClusterImage, known: KnownPrefix) -> Verdict {
+    cluster.check_learned(&known)?;
+    cluster.known_prefixes.push(known);
     Ok(())
 }
 

@@ -4,7 +4,7 @@
 use super::access::AccessChangeV1;
 use super::backup::{AnchorV1, BackupV1, RestoreEndedV1, RestoreV1, TenureV1, TermV1, TopicRestoringV1};
 use super::links::{
-    ConfigChosenV1, EpochsRaisedV1, EpochsShownV1, LinkRemovedV1, LinkV1, LinkV2, PartitionsRewoundV1,
+    ConfigChosenV1, EpochsRaisedV1, EpochsShownV1, KnownPrefixV1, LinkRemovedV1, LinkV1, LinkV2, PartitionsRewoundV1,
     PartitionsWaitingV1, ProducerPrefixChosenV1, RestoreMirroredV1, TopicLinkedV1,
 };
 use super::shared::{
@@ -68,6 +68,7 @@ kinds! { pub Fact, values need feature_of_value;
     42 BackupAnchored [1: AnchorV1, Tenures];
     43 RestoreMirrored [1: RestoreMirroredV1, MirroredRestores];
     44 EpochsShown [1: EpochsShownV1, DistinctEpochs];
+    45 PrefixLearned [1: KnownPrefixV1, KnownPrefixes];
 }
 
 fn feature_of_value(fact: &Fact) -> Option<Feature> {

@@ -9,8 +9,8 @@ use crate::metadata::links::{
     RewindTo, Terms, WiderRights,
 };
 use crate::metadata::record::{
-    ConfigChosen, EpochsRaised, EpochsShown, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen,
-    RaisedEpoch, RestoreMirrored, RewoundPartition, ShownPartition, TopicLinked,
+    ConfigChosen, EpochsRaised, EpochsShown, KnownPrefix, LinkRemoved, PartitionsRewound, PartitionsWaiting,
+    ProducerPrefixChosen, RaisedEpoch, RestoreMirrored, RewoundPartition, ShownPartition, TopicLinked,
 };
 use uuid::Uuid;
 
@@ -105,6 +105,8 @@ stored_structs! {
     struct ConfigChosenV1 for ConfigChosen { topic: Uuid, key: String }
 
     struct ProducerPrefixChosenV1 for ProducerPrefixChosen { prefix: u16 }
+
+    struct KnownPrefixV1 for KnownPrefix { cluster: String, prefix: u16 }
 
     struct ForeignLogRestoredV1 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV1 }
 

@@ -6,7 +6,7 @@
 use super::access::{AccessChangeV1, FormerReadersV1};
 use super::backup::{AnchorV1, BackupV1, RestoreV1, RestoringRestoredV1, TenureV1, TermV1};
 use super::links::{
-    ConfigChosenV1, ForeignLogRestoredV1, ForeignLogRestoredV2, ForeignLogRestoredV3, LinkV1, LinkV2,
+    ConfigChosenV1, ForeignLogRestoredV1, ForeignLogRestoredV2, ForeignLogRestoredV3, KnownPrefixV1, LinkV1, LinkV2,
     ProducerPrefixChosenV1, TopicLinkedV1,
 };
 use super::shared::{
@@ -67,6 +67,7 @@ kinds! { pub Restored, values need feature_of_value;
     1032 SpentEpochsRestored [1: SpentEpochsRestoredV1, DistinctEpochs];
     1033 LossyRestored [1: LossyRestoredV1, TransactionOutcomes];
     1034 PurgeRestored [1: PurgedTopicV1, PurgedTopics];
+    1035 KnownPrefixRestored [1: KnownPrefixV1, KnownPrefixes];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -86,7 +87,7 @@ stored_structs! {
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 
     /// `RecoveryRestored` stores the number of former voters, `LossRestored` the lost data centres, `PrefixRestored` the prefix, and
-    /// `LosslessRestored`, `LossyRestored` and `AncestorsRestored` the rest.
+    /// `LosslessRestored`, `LossyRestored`, `KnownPrefixRestored` and `AncestorsRestored` the rest.
     struct ClusterV1 for ClusterImage {
         cluster_id: Uuid,
         incarnation: u64,
@@ -94,7 +95,7 @@ stored_structs! {
         last_broker_epoch: u64,
     } without {
         former_voters: 0, lost_dcs: Vec::new(), lossless_since: None, lossy_at_ms: None, chosen_prefix: None,
-        ancestors: Vec::new()
+        known_prefixes: Vec::new(), ancestors: Vec::new()
     }
 
     struct RecoveryRestoredV1 for RecoveryRestored { former_voters: u16 }

@@ -143,6 +143,7 @@ fn facts() -> Vec<Fact> {
     .chain(backup::facts())
     .chain([Fact::EventRecorded(event()), Fact::ConfigChosen(links::chosen()), Fact::TenureBegan(backup::TENURE)])
     .chain([Fact::BackupAnchored(backup::ANCHOR), Fact::RestoreMirrored(links::mirrored_restore()), links::shown()])
+    .chain([Fact::PrefixLearned(links::known_prefix())])
     .collect()
 }
 
@@ -289,6 +290,7 @@ fn restored() -> Vec<Restored> {
     .chain([Restored::SpentEpochsRestored(SpentEpochsRestored { topic: topic(), count: 300 })])
     .chain([Restored::LossyRestored(LossyRestored { at_ms: 300 })])
     .chain([Restored::PurgeRestored(PurgedTopic { topic: topic(), created_ms: 300, elections: 7 })])
+    .chain([Restored::KnownPrefixRestored(links::known_prefix())])
     .collect()
 }
 

@@ -102,6 +102,18 @@ impl Cluster {
         self.image.batch_no = self.image.batch_no.next();
     }
 
+    /// Carries out a command that has no change.
+    pub(crate) fn note_prefixes(&mut self, request: &wire::ChangeLinkRequest) {
+        let named = request.prefixes.iter().filter_map(protocol::rpc::links::known_prefix);
+        for known in self.image.cluster.prefixes_to_learn(named) {
+            self.apply(Fact::PrefixLearned(known));
+        }
+        if request.peer_prefix == u32::from(self.image.cluster.producer_prefix()) {
+            let prefix = self.image.cluster.next_prefix().expect("there is a higher one");
+            self.apply(Fact::ProducerPrefixChosen(ProducerPrefixChosen { prefix }));
+        }
+    }
+
     pub(crate) fn set_link(&mut self, state: LinkState, terms: Terms) {
         let step = self.image.links.iter().next().map_or(1, |old| old.step + 1);
         self.apply(Fact::LinkSet(Link {

@@ -19,6 +19,7 @@ use crate::effects::{JobId, Now};
 use crate::inspect;
 use crate::lane::Lane;
 use crate::limits::{FIND_PEER_MS, SILENCE_MS};
+use crate::prefixes;
 
 #[derive(Debug, Default)]
 pub(super) struct Peer {
@@ -173,13 +174,10 @@ pub(super) fn note_peer_record(
     if before != (shared.memo.is_synced, shared.memo.disputed_turn, shared.memo.fence_ms, shared.memo.is_fence_sure) {
         shared.save_memo(cx);
     }
-    let peer_prefix = from.producer_prefix;
-    if peer_prefix != 0
-        && peer_prefix == u32::from(cx.image.cluster.producer_prefix())
-        && shared.peer.prefix_lane.is_ready(cx)
+    if shared.peer.prefix_lane.is_ready(cx)
+        && let Some(command) = prefixes::command(cx.image, from)
     {
-        let link_id = link_id_bytes(link.id);
-        let command = ChangeLinkRequest { link_id, step: link.step, peer_prefix, ..ChangeLinkRequest::default() };
+        let command = ChangeLinkRequest { link_id: link_id_bytes(link.id), step: link.step, ..command };
         shared.peer.prefix_lane.submit_commands(cx, vec![command]);
     }
     true

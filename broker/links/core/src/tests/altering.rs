@@ -1,12 +1,16 @@
-//! An alteration that selects more must not give anybody more rights at the mirror than at the owner.
+//! An alteration that selects more must not give anybody more rights at the mirror than at the owner, and a later link must not
+//! mix up producers.
 
 use protocol::error::ErrorCode;
 use protocol::metadata::links::Terms;
-use protocol::metadata::record::ConfigResource;
-use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList, SwitchKind};
+use protocol::metadata::record::{ConfigResource, Fact, LinkRemoved};
+use protocol::rpc::pb::admin::v1::LinkTerms;
+use protocol::rpc::pb::link::v1::InspectRequest;
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, CreateLinkRequest, PatternList, SwitchKind};
 
 use super::world::{World, terms};
-use crate::catalog::testing::{id, patterns};
+use crate::catalog::testing::{Cluster, OVER_TLS, id, patterns};
+use crate::inspect;
 
 /// Both sites enforce ACLs, and the link leaves out `shop.cards` and `wages`. The mirror gets `acls` once the link runs.
 fn with_acls_at_mirror(acls: &[&str]) -> World {
@@ -172,4 +176,20 @@ fn terms_that_are_first_heard_after_a_failover_take_nothing_of_the_new_owner() {
             assert!(world.last_switch(1).warnings.iter().any(|warning| warning.contains(own)));
         }
     }
+}
+
+#[test]
+fn a_move_does_not_go_on_to_a_cluster_with_the_producer_ids_of_a_former_peer() {
+    let mut world = World::linked(&terms());
+    world.run(5_000);
+    let mut third = Cluster::new(77);
+    third.image.cluster.chosen_prefix = Some(world.sites[0].cluster.image.cluster.producer_prefix());
+    let second = &mut world.sites[1].cluster;
+    second.apply(Fact::LinkRemoved(LinkRemoved { link: second.link().id }));
+    let (name, terms) = ("onward".to_owned(), Some(LinkTerms::from(&terms())));
+    let asked = InspectRequest { name: name.clone(), terms: terms.clone(), ..InspectRequest::default() };
+    let inspected = inspect::answer(&second.image, &asked, &OVER_TLS).expect("the request is sound");
+    let request = CreateLinkRequest { name, terms, ..CreateLinkRequest::default() };
+    let refusal = inspect::judge(&third.image, &request, &inspected).expect_err("their ids would meet");
+    assert!(refusal.message.contains("--allow-same-producer-ids"), "{refusal}");
 }

@@ -269,6 +269,7 @@ impl Site {
                 let (topic, partitions, is_waiting) = (topic_id(&order.topic_id)?, order.partitions, order.is_waiting);
                 self.cluster.apply(Fact::PartitionsWaiting(PartitionsWaiting { topic, partitions, is_waiting }));
             }
+            None => self.cluster.note_prefixes(&request),
             other => panic!("these tests give no cause for {other:?}"),
         }
         Ok(ChangeLinkResponse { batch_no: self.cluster.image.batch_no.0 })

@@ -78,6 +78,10 @@ pub(super) fn chosen() -> ConfigChosen {
     ConfigChosen { topic: topic(), key: "retention.ms".to_owned() }
 }
 
+pub(super) fn known_prefix() -> KnownPrefix {
+    KnownPrefix { cluster: "east".to_owned(), prefix: 2_000 }
+}
+
 pub(super) fn facts() -> [Fact; 8] {
     let raised = RaisedEpoch { partition: 300, own_from: LeaderEpoch(1 << 20) };
     let rewound = |partition, number, to| RewoundPartition { partition, rewind: Rewind { number, to } };

@@ -1,0 +1,78 @@
+//! Keeps apart the producer ids of all clusters that links have ever connected, directly or through others.
+//!
+//! Transactional ids and running producers keep their ids through switches, and outlast links. So each cluster remembers every prefix
+//! that a peer names, and names them all in its identity. Nothing here changes an id that was given out: two of them can only be kept
+//! from meeting, by refusing the link.
+
+use protocol::limits::KNOWN_PREFIXES_MAX;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::KnownPrefix;
+use protocol::rpc::links;
+use protocol::rpc::pb::admin::v1::{self as wire, ChangeLinkRequest};
+use protocol::rpc::pb::link::v1::Identity;
+
+use crate::inspect;
+
+/// The prefixes that the producers of a cluster may have.
+fn named_by(identity: &Identity) -> Vec<KnownPrefix> {
+    let own = wire::KnownPrefix { cluster_id: identity.cluster_id.clone(), prefix: identity.producer_prefix };
+    let known = identity.known_prefixes.iter().take(KNOWN_PREFIXES_MAX);
+    std::iter::once(&own).chain(known).filter_map(links::known_prefix).collect()
+}
+
+/// Two clusters with one prefix, whose producers a link to `peer` would bring together. Two that both sides know have met before.
+pub(crate) fn clash(image: &MetadataImage, peer: &Identity) -> Option<(KnownPrefix, KnownPrefix)> {
+    let (ours, theirs) = (named_by(&inspect::identity(image)), named_by(peer));
+    let clashes = |here: &KnownPrefix, there: &KnownPrefix| {
+        here.prefix == there.prefix && here.cluster != there.cluster && !(theirs.contains(here) && ours.contains(there))
+    };
+    ours.iter().find_map(|here| Some((here.clone(), theirs.iter().find(|there| clashes(here, there))?.clone())))
+}
+
+/// The command, without its link, by which this cluster remembers what `peer` names, and leaves a prefix that another one has had.
+pub(crate) fn command(image: &MetadataImage, peer: &Identity) -> Option<ChangeLinkRequest> {
+    let (me, named) = (crate::catalog::cluster_id(image), named_by(peer));
+    let own = image.cluster.producer_prefix();
+    let is_taken = named.iter().chain(&image.cluster.known_prefixes).any(|one| one.prefix == own && one.cluster != me);
+    let prefixes: Vec<_> = image.cluster.prefixes_to_learn(named).iter().map(wire::KnownPrefix::from).collect();
+    let peer_prefix = if is_taken { u32::from(own) } else { 0 };
+    (is_taken || !prefixes.is_empty()).then(|| ChangeLinkRequest {
+        peer_prefix,
+        prefixes,
+        ..ChangeLinkRequest::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::testing::Cluster;
+
+    /// Lets two clusters hear each other until neither has anything left to do.
+    fn link(one: &mut Cluster, other: &mut Cluster) {
+        let hear = |cluster: &mut Cluster, peer: &Cluster| {
+            command(&cluster.image, &inspect::identity(&peer.image)).map(|it| cluster.note_prefixes(&it)).is_some()
+        };
+        while hear(one, other) || hear(other, one) {}
+    }
+
+    fn is_refused(mirror: &Cluster, source: &Cluster) -> bool {
+        clash(&mirror.image, &inspect::identity(&source.image)).is_some()
+    }
+
+    #[test]
+    fn a_prefix_is_followed_through_a_chain_of_clusters_and_its_clash_is_accepted_once() {
+        let [mut first, mut second, mut third, mut last] = [1, 2, 3, 4].map(Cluster::new);
+        for (cluster, prefix) in [(&mut first, 100), (&mut second, 200), (&mut third, 300), (&mut last, 100)] {
+            cluster.image.cluster.chosen_prefix = Some(prefix);
+        }
+        assert!(!is_refused(&last, &third));
+        link(&mut first, &mut second);
+        assert!(!is_refused(&first, &second), "a cluster does not clash with itself");
+        link(&mut second, &mut third);
+        assert!(is_refused(&last, &third) && is_refused(&third, &last));
+        link(&mut third, &mut last);
+        assert!(last.image.cluster.producer_prefix() > 100);
+        assert!(!is_refused(&last, &third));
+    }
+}
