@@ -14,7 +14,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, LinkId, TopicId, TopicPartition};
 use protocol::metadata::configs::cut_order::CutOrder;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{LinkState, Patterns};
+use protocol::metadata::links::{LinkState, LinksImage, Patterns};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id_bytes, uuid};
@@ -46,6 +46,7 @@ pub enum Work {
 pub struct CutStep {
     /// None: the cut is the backup's.
     link: Option<(LinkId, Extent)>,
+    links: LinksImage,
     work: Work,
     /// The coordinators that are asked.
     led: BTreeMap<TopicPartition, LeaderEpoch>,
@@ -117,7 +118,8 @@ impl CutStep {
         let deleted_in = |link| image.topics.deleted().filter(move |topic| is_restorable_in(image, link, topic));
         let deleted = holder.filter(|_| step == wire::Step::Offsets).into_iter().flat_map(deleted_in);
         let deleted_topics = deleted.map(|topic| (topic.id, Vec::new())).collect();
-        Ok(Self { link, work, led, response, torn_topics: BTreeSet::new(), deleted_topics, ties, failure: None })
+        let (links, torn_topics) = (image.links.clone(), BTreeSet::new());
+        Ok(Self { link, links, work, led, response, torn_topics, deleted_topics, ties, failure: None })
     }
 
     pub fn work(&self) -> Work {
@@ -150,11 +152,14 @@ impl CutStep {
     /// Returns the version of the coordinator's offsets, if the backup has asked.
     fn take_groups(&mut self, response: groups::LinkResponse) -> u64 {
         match (response, &self.link) {
-            (groups::LinkResponse::Offsets(groups), Some((_, extent))) => {
+            (groups::LinkResponse::Offsets(groups), Some((holder, extent))) => {
                 for (group, state) in &groups {
                     for topic in &state.topics {
                         if let Some(readers) = self.deleted_topics.get_mut(&TopicId(*topic)) {
                             readers.push(group.clone());
+                        }
+                        if self.links.of_topic(TopicId(*topic)).is_some_and(|other| other.id != *holder) {
+                            self.response.split_group.get_or_insert_with(|| group.clone());
                         }
                     }
                 }

@@ -336,6 +336,7 @@ impl Cutter {
         }
         self.answered_from.insert(broker, response.batch_no);
         self.cut.groups.extend(response.groups);
+        self.cut.split_group = self.cut.split_group.take().or(response.split_group);
         self.cut.transactional_ids.extend(response.transactional_ids);
         self.cut.open_transactions += response.open_transactions;
         self.cut.unmarked_topics.extend(response.unmarked_topics);

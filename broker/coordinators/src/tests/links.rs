@@ -90,6 +90,23 @@ fn offsets_travel_from_the_owner_to_the_mirror_unchanged() {
     assert_eq!(offsets_in_cut(&mut mirror, &mirroring), groups);
 }
 
+#[test]
+fn a_cut_names_a_group_that_has_offsets_in_a_topic_of_another_link() {
+    let (mut split, list) = (led_by(ME, 1), |pattern: &str| Patterns(vec![pattern.into()]));
+    for (id, name, topics, groups) in [(77, "dr", "other", "shop*"), (78, "second", "t10", "other")] {
+        let terms = Terms { topics: list(topics), groups: list(groups), ..Terms::default() };
+        let (id, name, state) = (LinkId(Uuid::from_u128(id)), name.into(), LinkState::Owning);
+        split.fold(&Fact::LinkSet(Link { id, name, terms, state, turn: 1, step: 1, ..Link::default() }));
+    }
+    for (image, expected) in [(linked(LinkState::Owning), None), (split, Some("shop.cart"))] {
+        let (mut owner, mut step) = (coordinator(&image), step(&image, Step::Offsets));
+        ask(&mut owner, &image, commit("shop.cart", 42, ""));
+        let Work::Groups(partitions, request) = step.work() else { panic!("no group is asked") };
+        step.groups_answered(partitions[0], Ok(ask(&mut owner, &image, request)));
+        assert_eq!(step.finish(&image).unwrap().split_group.as_deref(), expected);
+    }
+}
+
 fn with_deleted_topic(mut image: MetadataImage) -> MetadataImage {
     image.fold(&Fact::TopicDeleted(TopicDeleted { topic: at(10, 0).topic, at_ms: 1 }));
     image.batch_no.0 += 1;

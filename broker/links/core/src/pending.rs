@@ -168,6 +168,7 @@ impl Pending {
             is_ordered: cut.is_ordered,
             ties_history: cut.ties_history,
             unmarked_topics: unmarked.into_iter().take(FINDINGS_LISTED_MAX).map(|name| shown(name)).collect(),
+            split_group: cut.split_group.as_deref().map(shown),
             asked_wall: asked.wall,
             topics: theirs.topics.0.clone(),
             excluded_topics: theirs.excluded_topics.0.clone(),

@@ -480,6 +480,9 @@ pub(crate) struct Head {
     /// The patterns of the groups whose offsets it has. Release 0.3 stores none.
     #[prost(message, optional, tag = "24")]
     pub(crate) groups: Option<PatternList>,
+    /// One of its groups that has offsets in a topic of another link. No link carries those.
+    #[prost(string, optional, tag = "25")]
+    pub(crate) split_group: Option<String>,
 }
 
 /// How far the topics have come that no failure holds back.

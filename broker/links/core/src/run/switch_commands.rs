@@ -229,6 +229,15 @@ fn delayed_changes(cx: &Cx, role: &Role, are_kept: bool) -> Vec<String> {
     changes.iter().map(|change| format!("this delayed change {fate}: {change}")).collect()
 }
 
+/// The warning for offsets that stay behind, because their group is in this link and their topic in another.
+fn split_offsets(shared: &Shared) -> Option<String> {
+    let group = shared.cut.as_ref()?.head.split_group.as_ref()?;
+    Some(format!(
+        "group {group}, and perhaps others, has offsets in a topic of another link, which no link carries; it may skip records of that \
+         topic here, or read them again, unless you set those offsets"
+    ))
+}
+
 fn plan_switchover(
     cx: &mut Cx,
     shared: &Shared,
@@ -259,6 +268,7 @@ fn plan_switchover(
     let warnings = &mut switch.report.warnings;
     warnings.extend(delayed_changes(cx, role, cx.image.cluster.allows(Feature::LinkInventory)));
     warnings.extend(deleted_copies::warning(cx, role.catalog(), SwitchKind::Switchover));
+    warnings.extend(split_offsets(shared));
     if is_kafka(link) {
         warnings.push("Kafka cannot be closed: its producers and consumers must be stopped, and stay so".to_owned());
         warnings.extend(role.catalog().map(|catalog| &catalog.switchover_warning).filter(|it| !it.is_empty()).cloned());
@@ -321,7 +331,7 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, role: &Role, request: &SwitchLink
         )));
     }
     switch.report.warnings.extend(check_own_commits(cx, shared, role, request.keep_all)?);
-    switch.report.warnings.extend(delayed_changes(cx, role, false));
+    switch.report.warnings.extend(delayed_changes(cx, role, false).into_iter().chain(split_offsets(shared)));
     if is_kafka(link) {
         switch.report.warnings.extend(unshown_groups::warnings(shared, role.newest_cut(), link, cx.now));
     }

@@ -96,6 +96,7 @@ pub(super) struct Site {
     pub(super) unwritable: Option<u32>,
     pub(super) is_transaction_log_down: bool,
     pub(super) unmarked_topics: Vec<String>,
+    pub(super) split_group: Option<String>,
     pub(super) ties: Ties,
     /// Below which offset the first partition of each topic has forgotten tombstones. None: the leaders do not say.
     pub(super) forgotten: Option<u64>,
@@ -144,6 +145,7 @@ impl Site {
             unwritable: None,
             is_transaction_log_down: false,
             unmarked_topics: Vec::new(),
+            split_group: None,
             forgotten: None,
             compacted_to: 0,
             ties: Ties { span_ms: u64::MAX, ..Ties::default() },
@@ -419,7 +421,8 @@ impl Site {
             }
             Step::Offsets => {
                 let (groups, deleted_topics) = (self.groups.clone(), self.deleted_topics.clone());
-                CutResponse { coordinators, groups, deleted_topics, ..CutResponse::default() }
+                let split_group = self.split_group.clone();
+                CutResponse { coordinators, groups, deleted_topics, split_group, ..CutResponse::default() }
             }
             Step::Ends => CutResponse { topics: self.ends(&self.online()), ..CutResponse::default() },
             _ => CutResponse { coordinators, ..CutResponse::default() },

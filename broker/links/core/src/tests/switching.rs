@@ -206,6 +206,21 @@ fn a_deleted_topic_that_lacks_a_commit_marker_prevents_a_switchover_and_is_named
 }
 
 #[test]
+fn a_switch_warns_of_offsets_in_a_topic_of_another_link() {
+    for kind in [Switchover, Failover] {
+        let mut world = World::linked(&terms());
+        world.sites[0].split_group = Some("shop.audit".to_owned());
+        world.run(3_000);
+        if kind == Failover {
+            world.is_disconnected = true;
+            world.restart(1);
+        }
+        let warnings = world.switch(1, kind).unwrap().warnings;
+        assert!(warnings.iter().any(|warning| warning.starts_with("group shop.audit")), "{warnings:?}");
+    }
+}
+
+#[test]
 fn a_switchover_is_refused_by_name() {
     let refusal = |world: &mut World, site| world.switch(site, Switchover).unwrap_err().message;
     let mut world = World::linked(&terms());
