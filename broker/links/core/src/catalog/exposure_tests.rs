@@ -268,6 +268,39 @@ fn a_copy_that_still_has_its_old_name_does_not_get_the_readers_of_its_namesake()
 }
 
 #[test]
+fn a_deleted_copy_stays_closed_when_the_owner_takes_it_out_of_the_link() {
+    let denied = ["allow eve read topic shop.*", "deny eve read topic shop.a"];
+    for acls in [&denied[..], &["allow ann read topic shop.a"][..]] {
+        let (mut source, mut mirror) = permissive_pair();
+        source.add_acls(acls);
+        mirror.follow(&source.catalog(), 0);
+        source.delete(id(1));
+        mirror.follow(&source.catalog(), 0);
+        let narrower = Terms { excluded_topics: patterns(&["shop.a"]), ..terms() };
+        mirror.follower.set_source_terms(&narrower);
+        mirror.follow(&of_image(&source.image, &narrower, None, &OVER_TLS), 0);
+        mirror.restore(id(1), "shop.a");
+        assert!(!reads(&mirror, "eve", "shop.a"), "{acls:?}");
+    }
+}
+
+#[test]
+fn a_mirror_that_selects_more_than_its_owner_takes_no_permission_without_its_denials() {
+    let (mut source, mut mirror) = permissive_pair();
+    source.add_acls(&["allow eve read group *", "deny eve read group wages"]);
+    let wider = Terms { groups: patterns(&["shop.*", "wages"]), ..terms() };
+    mirror.set_link(LinkState::Mirroring, wider.clone());
+    mirror.set(ConfigResource::Cluster, "allow.everyone.if.no.acl.found", "false");
+    for theirs in [terms(), wider] {
+        mirror.follower.set_source_terms(&theirs);
+        mirror.follow(&of_image(&source.image, &theirs, None, &OVER_TLS), 0);
+        let allowed =
+            ["shop.app", "wages"].map(|group| may(&mirror, "eve", Operation::Read, ResourceType::Group, group));
+        assert_eq!(allowed, [true, false]);
+    }
+}
+
+#[test]
 fn removing_a_suspended_acl_does_not_open_a_topic() {
     let (mut source, mut mirror) = permissive_pair();
     source.add_acls(&["allow root all topic shop.a"]);

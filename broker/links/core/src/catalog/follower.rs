@@ -90,7 +90,7 @@ impl Follower {
     }
 
     /// The terms within which rights are compared. A catalog says nothing of groups, transactional ids and users that its source does
-    /// not select: it has a wide permission on them, but not their denials. A topic that it lacks is guarded as an unlisted one.
+    /// not select: it has a wide permission on them, but not their denials. For topics, see [`Self::guard_copies`].
     fn compared_terms(&self, image: &MetadataImage, link: &Link) -> Terms {
         let mut terms = without_own_topics(image, &link.terms);
         if let Some(theirs) = &self.source_terms {
@@ -99,6 +99,23 @@ impl Follower {
             terms.users = terms.users.intersection(&theirs.users);
         }
         terms
+    }
+
+    /// Tells a comparison of which copies the catalog says too little: the `absent` ones, and those that the source's terms leave out.
+    /// A deleted copy counts for as long as it can be restored.
+    fn guard_copies<'a>(
+        &self,
+        comparison: &mut Comparison<'a>,
+        image: &'a MetadataImage,
+        link: &Link,
+        absent: Vec<&'a str>,
+    ) {
+        comparison.unlisted = absent;
+        let Some(theirs) = &self.source_terms else { return };
+        let is_left_out = |name: &&str| link.terms.selects_topic(name) && !theirs.selects_topic(name);
+        let restorable = image.topics.deleted().filter(|topic| topic.is_restorable());
+        comparison.unlisted.extend(restorable.map(|topic| topic.name.as_str()).filter(is_left_out));
+        comparison.left_out = comparison.unlisted.iter().copied().filter(is_left_out).collect();
     }
 
     /// Whether a new topic has to wait until the source lists its ACLs. It need not if the operator manages them here.
@@ -122,7 +139,7 @@ impl Follower {
         if is_source_lost(image, link, &absent) {
             return comparison.denials().into_iter().map(Change::MirrorAccess).collect();
         }
-        comparison.unlisted = absent;
+        self.guard_copies(&mut comparison, image, link, absent);
         comparison.rights(&mut self.seen).into_iter().map(Change::MirrorAccess).collect()
     }
 
@@ -149,7 +166,7 @@ impl Follower {
         let terms = self.compared_terms(image, link);
         self.comparisons += 1;
         let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
-        comparison.unlisted = absent;
+        self.guard_copies(&mut comparison, image, link, absent);
         comparison.note_incomplete(link.peer_kind);
         let access = comparison.changes(&mut self.seen);
         if !image.access.authorizer.is_open || link.access.suspended.is_open {

@@ -37,6 +37,8 @@ pub(crate) struct Comparison<'a> {
     protected: BTreeSet<Principal>,
     /// The mirror's topics that the source does not list. Its ACLs no longer protect them.
     pub(super) unlisted: Vec<&'a str>,
+    /// Those of them that the source's terms leave out. Its catalog lacks the denials on them, so they get no new permission.
+    pub(super) left_out: Vec<&'a str>,
     /// Wider access to what these terms select is not reported.
     accepted: Terms,
     /// The ACLs of this cluster that were found to allow more than the source.
@@ -64,6 +66,7 @@ impl<'a> Comparison<'a> {
             catalog,
             protected,
             unlisted: Vec::new(),
+            left_out: Vec::new(),
             accepted: Terms::default(),
             wider: BTreeSet::new(),
             findings,
@@ -295,14 +298,15 @@ impl<'a> Comparison<'a> {
         (add, remove)
     }
 
-    /// ACLs go by name, so a permission on the source's new topic would also open the copy of the one that it has replaced.
+    /// ACLs go by name, so a permission on the source's new topic would also open the copy of the one that it has replaced. A wide one
+    /// would open a copy that the source has left out.
     fn withhold_from_old_copies(&mut self, add: &mut Vec<Acl>) {
         let unlisted: BTreeSet<&str> = self.unlisted.iter().copied().collect();
-        for topic in self.catalog.topics.iter().filter(|topic| unlisted.contains(topic.name.as_str())) {
-            let opens =
-                |acl: &mut Acl| acl.effect == Effect::Allow && acls::is_about(acl, ResourceType::Topic, &topic.name);
+        let listed = self.catalog.topics.iter().map(|topic| topic.name.as_str());
+        for name in listed.filter(|name| unlisted.contains(name)).chain(self.left_out.iter().copied()) {
+            let opens = |acl: &mut Acl| acl.effect == Effect::Allow && acls::is_about(acl, ResourceType::Topic, name);
             for acl in add.extract_if(.., opens) {
-                let what = format!("it waits until the old copy of topic {} has left the link", topic.name);
+                let what = format!("it waits until the old copy of topic {name} has left the link");
                 self.findings.add(Kind::Acl, &acls::describe(&acl), &what);
             }
         }

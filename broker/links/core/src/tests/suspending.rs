@@ -221,6 +221,27 @@ fn no_copy_leaves_a_link_that_keeps_it_closed() {
     assert!(!world.sites[1].cluster.link().access.awaits_acls);
 }
 
+/// The owner selects less while it is cut off, and the mirror then refuses those terms because of a suspension.
+fn narrow_in_vain(world: &mut World, request: AlterLinkRequest) {
+    grant(world, 1, EVE);
+    world.is_disconnected = true;
+    world.run(30_000);
+    world.alter(0, request).unwrap();
+    world.is_disconnected = false;
+    world.run(30_000);
+    assert!(world.problems(1).contains(&"link-change-refused".to_owned()));
+}
+
+#[test]
+fn a_copy_that_the_owner_has_excluded_gets_no_new_reader() {
+    let mut world = secured();
+    let excluded_topics = Some(PatternList { patterns: vec!["shop.orders".to_owned()] });
+    narrow_in_vain(&mut world, AlterLinkRequest { excluded_topics, ..Default::default() });
+    grant(&mut world, 0, "deny bob read topic shop.orders");
+    grant(&mut world, 0, "allow bob read topic *");
+    assert!(!readers(&world).contains(&"bob"));
+}
+
 #[test]
 fn more_wide_acls_than_a_link_can_list_close_it_to_everybody() {
     let mut world = secured();
