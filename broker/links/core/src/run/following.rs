@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::shared::Shared;
 use super::{inventory, is_kafka, recovery_losses};
-use crate::catalog::{Follower, selects_more, suspension, without_own_topics};
+use crate::catalog::{Follower, suspension, without_own_topics};
 use crate::context::{Cx, topics_of};
 use crate::lane::Lane;
 use crate::limits::{DELETED_TOPICS_MAX, FOLLOWS_MAX};
@@ -131,11 +131,7 @@ impl Following {
         }
         // Passwords and ACLs follow also while the link is paused or cut off, because the copies can be read then, too.
         let is_idle = self.follows_left == 0 || link.terms.is_paused;
-        if self.must_follow_rights
-            && self.inputs.can_suspend
-            && (is_idle || link.access.awaits_acls)
-            && !selects_more(&self.catalog_terms, &link.terms)
-        {
+        if self.must_follow_rights && self.inputs.can_suspend && (is_idle || link.access.awaits_acls) {
             let changes = self.follower.follow_rights(cx.image, link, catalog);
             inventory::save(cx, &mut self.follower, catalog);
             if !changes.is_empty() {

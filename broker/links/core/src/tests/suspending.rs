@@ -243,6 +243,17 @@ fn a_copy_that_the_owner_has_excluded_gets_no_new_reader() {
 }
 
 #[test]
+fn a_paused_mirror_that_refuses_narrower_terms_follows_revocations() {
+    let mut world = secured();
+    world.alter(1, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
+    let groups = Some(PatternList { patterns: vec!["shop.app".to_owned()] });
+    narrow_in_vain(&mut world, AlterLinkRequest { groups, ..Default::default() });
+    assert_eq!(readers(&world), ["ann"]);
+    revoke(&mut world, 0, ANN);
+    assert!(readers(&world).is_empty());
+}
+
+#[test]
 fn more_wide_acls_than_a_link_can_list_close_it_to_everybody() {
     let mut world = secured();
     for user in 0..LINK_WIDER_ACLS_MAX {
