@@ -5,6 +5,8 @@ pub const TOPIC_CHANGES_MAX: usize = 128;
 
 /// Passwords, ACLs, quotas or groups that one command sets, and as many that it removes. With the longest names they fit a metadata batch.
 pub const ACCESS_CHANGES_MAX: usize = 200;
+/// Passwords that a mirror remembers to have removed or replaced. Each is a row of the inventory, which every comparison reads.
+pub const FORMER_PASSWORDS_MAX: usize = 10_000;
 
 /// Partitions of one mirror topic: what the controller allows any topic.
 pub const MIRROR_TOPIC_PARTITIONS_MAX: usize = 10_000;

@@ -88,7 +88,7 @@ impl<'a> Comparison<'a> {
     pub(super) fn rights(&mut self, seen: &mut Seen) -> Vec<wire::MirrorAccess> {
         let none = wire::MirrorAccess::default;
         let changes = [
-            wire::MirrorAccess { users: self.users(&mut seen.passwords), ..none() },
+            wire::MirrorAccess { users: self.users(seen), ..none() },
             wire::MirrorAccess { acls: self.acls(seen), ..none() },
         ];
         changes.into_iter().filter(|change| *change != none()).collect()
@@ -132,9 +132,9 @@ impl<'a> Comparison<'a> {
             && !is_copy(self.terms)
     }
 
-    fn users(&mut self, seen: &mut Fingerprints) -> Option<wire::AlterUsersRequest> {
+    fn users(&mut self, seen: &mut Seen) -> Option<wire::AlterUsersRequest> {
         let (access, catalog) = (&self.image.access, self.catalog);
-        let (mut listed, mut set) = (BTreeSet::new(), Vec::new());
+        let (mut listed, mut outdated, mut set) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         for given in catalog.credentials.iter().filter(|given| self.terms.users.matches(&given.user)) {
             let (user, subject) = (&given.user, format!("user {}", given.user));
             match convert::credential(given) {
@@ -142,6 +142,7 @@ impl<'a> Comparison<'a> {
                     if listed.insert((user.clone(), credential.mechanism()))
                         && !access.credentials.of(user).contains(&credential)
                     {
+                        outdated.insert((user.clone(), credential.mechanism()));
                         set.push(given.clone());
                     }
                 }
@@ -160,12 +161,26 @@ impl<'a> Comparison<'a> {
         }
         // Unless ACLs single it out, the peer's login here looks like any other user.
         let knows_logins = !access.authorizer.is_open && !self.protected.contains(&Principal::everyone());
-        let local = access.credentials.iter().filter(|(user, _)| self.is_copied(user));
-        let local =
-            local.flat_map(|(user, all)| all.iter().map(move |one| ((user.to_owned(), one.mechanism()), knows_logins)));
-        let remove = surplus(seen, &listed, local, catalog.credentials_missing.is_empty()).into_iter().map(
-            |(user, mechanism)| wire::Credential { user, mechanism: mechanism.name().to_owned(), ..Default::default() },
-        );
+        let copied = access.credentials.iter().filter(|(user, _)| self.is_copied(user));
+        let local: Vec<_> = copied
+            .flat_map(|(user, all)| all.iter().map(move |one| ((user.to_owned(), one.mechanism()), one)))
+            .collect();
+        for (key, one) in &local {
+            if seen.is_former_password(&key.0, one) {
+                seen.passwords.insert(key.fingerprint());
+            }
+        }
+        let keys = local.iter().map(|(key, _)| (key.clone(), knows_logins));
+        let gone = surplus(&mut seen.passwords, &listed, keys, catalog.credentials_missing.is_empty());
+        outdated.extend(gone.iter().cloned());
+        for (key, one) in local.iter().filter(|(key, _)| outdated.contains(key)) {
+            seen.add_former_password(&key.0, one);
+        }
+        let remove = gone.into_iter().map(|(user, mechanism)| wire::Credential {
+            user,
+            mechanism: mechanism.name().to_owned(),
+            ..Default::default()
+        });
         let request = wire::AlterUsersRequest { set: bounded(set), remove: bounded(remove) };
         (request != wire::AlterUsersRequest::default()).then_some(request)
     }

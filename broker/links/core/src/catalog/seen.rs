@@ -3,8 +3,9 @@
 //! Each is known by a fingerprint. These are stored in the link's inventory, so they must be the same in every release.
 
 use super::acls::{Fit, narrow};
+use crate::limits::FORMER_PASSWORDS_MAX;
 use access::quotas::{Entity, QuotaKind};
-use access::scram::ScramMechanism;
+use access::scram::{Credential, ScramMechanism};
 use access::{Acl, Acls, Effect};
 use bytes::Bytes;
 use prost::Message;
@@ -25,6 +26,8 @@ pub(crate) struct Seen {
     /// The ACLs that the last comparison has found missing or surplus here.
     pub(super) unsettled: Acls,
     pub(super) passwords: Fingerprints,
+    /// The passwords that the link has removed or replaced here, and that a recovery or a restore can bring back.
+    former_passwords: Fingerprints,
     pub(super) quotas: Fingerprints,
     pub(super) group_configs: Fingerprints,
 }
@@ -32,6 +35,21 @@ pub(crate) struct Seen {
 impl Seen {
     pub(super) fn has_acls(&self) -> bool {
         !self.acls.is_empty()
+    }
+
+    pub(super) fn is_former_password(&self, user: &str, credential: &Credential) -> bool {
+        self.former_passwords.contains(&salted_fingerprint(user, credential))
+    }
+
+    /// At the limit, the one with the next fingerprint is forgotten, which is as good as a random one.
+    pub(super) fn add_former_password(&mut self, user: &str, credential: &Credential) {
+        let (all, new) = (&mut self.former_passwords, salted_fingerprint(user, credential));
+        if all.len() >= FORMER_PASSWORDS_MAX
+            && let Some(next) = all.range(new..).next().or(all.first()).copied()
+        {
+            all.remove(&next);
+        }
+        all.insert(new);
     }
 
     /// Everything that a cluster has.
@@ -78,8 +96,14 @@ impl Seen {
     }
 
     /// Each kind with the letter under which it is stored.
-    fn kinds(&mut self) -> [(u8, &mut Fingerprints); 4] {
-        [(b'a', &mut self.acls), (b'u', &mut self.passwords), (b'q', &mut self.quotas), (b'g', &mut self.group_configs)]
+    fn kinds(&mut self) -> [(u8, &mut Fingerprints); 5] {
+        [
+            (b'a', &mut self.acls),
+            (b'u', &mut self.passwords),
+            (b'p', &mut self.former_passwords),
+            (b'q', &mut self.quotas),
+            (b'g', &mut self.group_configs),
+        ]
     }
 }
 
@@ -98,6 +122,11 @@ impl Right for (String, ScramMechanism) {
     fn fingerprint(&self) -> u64 {
         chain(chain(0, self.0.as_bytes()), self.1.name().as_bytes())
     }
+}
+
+/// Tells a user's passwords apart by their salts, which are no secret. One that an operator sets again has a new salt.
+fn salted_fingerprint(user: &str, credential: &Credential) -> u64 {
+    chain((user.to_owned(), credential.mechanism()).fingerprint(), credential.salt())
 }
 
 impl Right for (Entity, QuotaKind) {

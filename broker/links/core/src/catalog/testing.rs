@@ -187,7 +187,7 @@ impl Cluster {
     }
 
     pub(crate) fn set_password(&mut self, user: &str, key: u8) {
-        let credential = Credential::stored(ScramMechanism::Sha256, 4_096, vec![1; 8], [vec![key; 32], vec![2; 32]]);
+        let credential = Credential::stored(ScramMechanism::Sha256, 4_096, vec![key; 8], [vec![key; 32], vec![2; 32]]);
         let credential = credential.expect("it is sound");
         self.apply(Fact::AccessChanged(AccessChange::CredentialSet { user: user.to_owned(), credential }));
     }

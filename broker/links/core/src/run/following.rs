@@ -2,6 +2,7 @@
 //!
 //! Invariant: a catalog is followed only once the link's record suspends the rights that go beyond it, so no topic appears before that.
 
+use access::Credentials;
 use protocol::ids::{BatchNo, TopicId};
 use protocol::metadata::configs::FOLLOW_KAFKA_DELETIONS;
 use protocol::metadata::features::Feature;
@@ -25,6 +26,7 @@ use crate::stored::StoredCut;
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Inputs {
     authorizer: u64,
+    credentials: Credentials,
     step: u64,
     can_suspend: bool,
     /// The link's terms without this cluster's own topics.
@@ -117,6 +119,7 @@ impl Following {
         if self.inputs_batch.replace(cx.image.batch_no) != Some(cx.image.batch_no) {
             let inputs = Inputs {
                 authorizer: cx.image.access.authorizer.fingerprint(),
+                credentials: cx.image.access.credentials.clone(),
                 step: link.step,
                 can_suspend: cx.image.cluster.allows(Feature::LinkAccess),
                 terms: without_own_topics(cx.image, &link.terms),

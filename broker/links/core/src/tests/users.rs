@@ -1,4 +1,5 @@
-//! What becomes of copied passwords and ACLs when a link is paused or selects less, and of its RPO when its login loses a permission.
+//! What becomes of copied passwords and ACLs when a link is paused, selects less or is recovered, and of its health when its
+//! login loses a permission.
 
 use access::Change;
 use access::scram::ScramMechanism;
@@ -6,6 +7,7 @@ use protocol::metadata::links::Terms;
 use protocol::metadata::record::{ConfigResource, Fact};
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList};
 
+use super::recovery::recover;
 use super::world::{World, terms};
 use crate::catalog::testing::{acl, id, patterns};
 
@@ -25,6 +27,11 @@ fn secured() -> World {
     world
 }
 
+fn remove_at_owner(world: &mut World, user: &str) {
+    let removal = Change::CredentialRemoved { user: user.to_owned(), mechanism: ScramMechanism::Sha256 };
+    world.sites[0].cluster.apply(Fact::AccessChanged(removal));
+}
+
 fn have_same_passwords(world: &World) -> bool {
     let [one, other] = [0, 1].map(|site| &world.sites[site].cluster.image.access.credentials);
     USERS.into_iter().all(|user| one.of(user) == other.of(user))
@@ -35,8 +42,7 @@ fn a_paused_mirror_follows_a_changed_password_and_a_removed_user() {
     let mut world = secured();
     world.alter(1, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
     world.run(3_000);
-    let removal = Change::CredentialRemoved { user: "eve".to_owned(), mechanism: ScramMechanism::Sha256 };
-    world.sites[0].cluster.apply(Fact::AccessChanged(removal));
+    remove_at_owner(&mut world, "eve");
     world.sites[0].cluster.set_password("ann", 2);
     world.run(3_000);
     assert!(have_same_passwords(&world));
@@ -74,4 +80,30 @@ fn no_rpo_is_stated_while_kafkas_cuts_lack_a_topic_that_it_may_only_hide() {
     world.run(5_000);
     let described = world.describe(1);
     assert!(described.rpo_ms.is_none() && described.partial_rpo_ms.is_some(), "{described:?}");
+}
+
+#[test]
+fn a_removed_password_that_comes_back_at_the_mirror_is_removed_again_but_a_new_one_stays() {
+    for is_paused in [false, true] {
+        let mut world = secured();
+        world.alter(1, AlterLinkRequest { is_paused: Some(is_paused), ..Default::default() }).unwrap();
+        world.run(3_000);
+        let survivor = world.sites[1].cluster.image.clone();
+        world.sites[0].cluster.set_password("eve", 2);
+        world.run(3_000);
+        USERS.into_iter().for_each(|user| remove_at_owner(&mut world, user));
+        world.run(3_000);
+        // The coordinator compares once more, and finds no trace of these users in either cluster.
+        world.restart(1);
+        world.run(3_000);
+        recover(&mut world, 1, survivor);
+        world.run(6_000);
+        assert!(have_same_passwords(&world), "after a recovery, paused: {is_paused}");
+        world.sites[1].cluster.set_password("eve", 2);
+        world.run(3_000);
+        assert!(have_same_passwords(&world), "after a restore, paused: {is_paused}");
+        world.sites[1].cluster.set_password("eve", 3);
+        world.run(3_000);
+        assert!(!have_same_passwords(&world), "it may be the login of the other cluster");
+    }
 }
