@@ -420,6 +420,18 @@ pub(crate) fn removals(image: &MetadataImage, change: &wire::MirrorAccess) -> Ve
     users.chain(removed_acls).chain(quotas).chain(configs).collect()
 }
 
+/// The revocations that a command would undo if its source had lost them, in words.
+pub(crate) fn revivals(image: &MetadataImage, change: &wire::MirrorAccess) -> Vec<String> {
+    let of_user = |new: &wire::Credential| match image.access.credentials.of(&new.user).is_empty() {
+        true => format!("the removal of user {}", new.user),
+        false => format!("the last password of user {}", new.user),
+    };
+    let users = change.users.iter().flat_map(|users| &users.set).map(of_user);
+    let added = change.acls.iter().flat_map(|acls| &acls.add).filter_map(|given| convert::acl(given).ok());
+    let permissions = added.filter(|acl| acl.effect == Effect::Allow);
+    users.chain(permissions.map(|acl| format!("the revocation of {}", acls::describe(&acl)))).collect()
+}
+
 fn takes_rights_away(add: &[Acl], remove: &[Acl]) -> bool {
     add.iter().any(|acl| acl.effect == Effect::Deny) || remove.iter().any(|acl| acl.effect == Effect::Allow)
 }

@@ -407,7 +407,7 @@ fn of_losses(shared: &Shared, list: &mut List, image: &MetadataImage) {
         list.add("link-recovered", false, format!("a recovery of the controllers has lost {lost}"), cure);
     }
     if let Some(lost) = recovery_losses::summary(shared.memo.owner_recovery.as_ref()) {
-        let cure = "set them again at the owner, unless they were removed on purpose; this is shown for at least a day, and `seawall link describe {} --partitions` lists them all";
+        let cure = "set or revoke them again at the owner, unless they were changed on purpose; this is shown for at least a day, and `seawall link describe {} --partitions` lists them all";
         list.add(
             "link-owner-recovered",
             false,

@@ -1,7 +1,7 @@
 //! Names what a recovery of the controllers has cost a link.
 //!
 //! A mirror follows an owner that has lost users, ACLs or offsets, since it must allow nothing that the owner refuses. But it may be the
-//! only one to know of them, so it stores their names first.
+//! only one to know of them, so it stores their names first. The same goes for lost revocations.
 
 use bytes::Bytes;
 use protocol::ids::{LeaderEpoch, LinkId, TopicPartition};
@@ -16,7 +16,7 @@ use protocol::rpc::pb::links::v1::DescribeLinksRequest;
 use super::reports::{date, is_shown};
 use super::shared::Shared;
 use crate::catalog::findings::shown;
-use crate::catalog::rights::removals;
+use crate::catalog::rights::{removals, revivals};
 use crate::context::{Cx, name_of};
 use crate::effects::Now;
 use crate::limits::RECOVERY_LOSSES_MAX;
@@ -92,7 +92,7 @@ pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, 
         memo.catalog_incarnation = Some(0);
         for change in changes {
             if let Change::MirrorAccess(access) = change {
-                let lost = removals(cx.image, access);
+                let lost = [revivals(cx.image, access), removals(cx.image, access)].concat();
                 keep(cx, incarnation, &lost);
                 report_of_owner(shared, incarnation, cx.now, lost);
             }

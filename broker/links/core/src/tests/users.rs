@@ -107,3 +107,21 @@ fn a_removed_password_that_comes_back_at_the_mirror_is_removed_again_but_a_new_o
         assert!(!have_same_passwords(&world), "it may be the login of the other cluster");
     }
 }
+
+#[test]
+fn a_mirror_names_the_rights_that_a_recovery_of_its_owner_brings_back() {
+    let (mut world, permission) = (secured(), "allow bob read topic shop.orders");
+    world.sites[0].cluster.add_acls(&[permission]);
+    world.run(3_000);
+    let survivor = world.sites[0].cluster.image.clone();
+    world.sites[0].cluster.apply(Fact::AccessChanged(Change::AclRemoved(acl(permission))));
+    world.sites[0].cluster.set_password("ann", 2);
+    remove_at_owner(&mut world, "eve");
+    world.run(3_000);
+    recover(&mut world, 0, survivor);
+    world.run(6_000);
+    let report = world.describe(1).problems.into_iter().find(|problem| problem.kind == "link-owner-recovered").unwrap();
+    for item in ["revocation of allow User:bob read", "last password of user ann", "removal of user eve"] {
+        assert!(report.message.contains(item), "{report:?}");
+    }
+}
