@@ -123,6 +123,7 @@ impl Caller {
         if !note_peer_record(cx, shared, role, &from, theirs.as_ref()) {
             return;
         }
+        shared.peer.note_reached(now);
         self.note_lost_end(cx, shared, &response);
         // The peer holds such calls until it has news, so asking again at once costs little.
         let is_opening = |theirs: &Link| matches!(theirs.state, LinkState::TakingOver | LinkState::Stopping);

@@ -138,7 +138,7 @@ impl Status<'_> {
                 cut_epoch: self.shared.cut.as_ref().filter(|_| link.state.copies()).and_then(|cut| cut.last_epoch(at)),
             }
         };
-        let is_copying = !link.terms.is_paused && self.shared.peer.is_present(now);
+        let is_copying = !link.terms.is_paused && self.shared.peer.is_reached(now);
         let is_known = |lag: &u64| match self.ends {
             // An owner counts from what was confirmed.
             _ if is_short && (link.state.owns() || *lag == 0) => false,

@@ -27,6 +27,8 @@ pub(super) struct Peer {
     pub(super) end: Option<Link>,
     pub(super) heard_at: Option<Millis>,
     pub(super) first_heard_at: Option<Millis>,
+    /// Like `heard_at`, but a mirror counts only answers to its own calls, since nothing else brings cuts and rights.
+    pub(super) reached_at: Option<Millis>,
     /// It has no end of the link any more.
     pub(super) is_gone: bool,
     /// It was the mirror and has deleted its end, so this one goes, too.
@@ -74,6 +76,14 @@ impl Peer {
 
     pub(super) fn is_present(&self, now: Now) -> bool {
         self.heard_at.is_some_and(|at| now.mono < at + SILENCE_MS)
+    }
+
+    pub(super) fn note_reached(&mut self, now: Now) {
+        (self.reached_at, self.error) = (Some(now.mono), None);
+    }
+
+    pub(super) fn is_reached(&self, now: Now) -> bool {
+        self.reached_at.is_some_and(|at| now.mono < at + SILENCE_MS)
     }
 
     /// Whether it is known to refuse terms that select less. Its record does not tell whether it has the settings that it suspends.
@@ -158,7 +168,10 @@ pub(super) fn note_peer_record(
     shared.peer.is_gone = theirs.is_none() && !is_kafka(link);
     // A higher turn stays true when the peer deletes its end.
     shared.peer.end = theirs.cloned().or(shared.peer.end.take().filter(|known| known.turn > link.turn));
-    (shared.peer.heard_at, shared.peer.error) = (Some(now.mono), None);
+    shared.peer.heard_at = Some(now.mono);
+    if !link.state.copies() {
+        shared.peer.note_reached(now);
+    }
     shared.peer.first_heard_at.get_or_insert(now.mono);
     let before = (shared.memo.is_synced, shared.memo.disputed_turn, shared.memo.fence_ms, shared.memo.is_fence_sure);
     shared.memo.is_synced = true;

@@ -236,7 +236,7 @@ fn of_access(shared: &Shared, list: &mut List, image: &MetadataImage, now: Now) 
 }
 
 fn of_peer(shared: &Shared, list: &mut List, now: Now) {
-    let (link, silent_ms) = (list.link, now.mono.saturating_sub(shared.peer.heard_at.unwrap_or(shared.began)));
+    let (link, silent_ms) = (list.link, now.mono.saturating_sub(shared.peer.reached_at.unwrap_or(shared.began)));
     let is_needed = link.state.copies() || link.is_mirrored;
     if let Some(error) = shared.peer.error.as_ref().filter(|error| is_refusal(error)) {
         let cure = format!("check `peer.{}.*` on the brokers here, and the link's user and its ACLs there", link.peer);
@@ -249,7 +249,9 @@ fn of_peer(shared: &Shared, list: &mut List, now: Now) {
                 "check the network and the other cluster; if that is lost for good, `seawall link delete {} --force`"
             }
         };
-        let message = format!("the other cluster has not been heard for {}{why}", seconds(silent_ms));
+        let what =
+            if shared.peer.is_present(now) { "calls this one, but has not answered" } else { "has not been heard" };
+        let message = format!("the other cluster {what} for {}{why}", seconds(silent_ms));
         list.add("link-unreachable", is_needed, message, cure);
     } else if shared.peer.is_gone {
         let cure = match link.state.copies() {

@@ -3,6 +3,7 @@
 
 use access::Change;
 use access::scram::ScramMechanism;
+use protocol::error::ErrorCode;
 use protocol::metadata::links::Terms;
 use protocol::metadata::record::{ConfigResource, Fact};
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList};
@@ -123,5 +124,23 @@ fn a_mirror_names_the_rights_that_a_recovery_of_its_owner_brings_back() {
     let report = world.describe(1).problems.into_iter().find(|problem| problem.kind == "link-owner-recovered").unwrap();
     for item in ["revocation of allow User:bob read", "last password of user ann", "removal of user eve"] {
         assert!(report.message.contains(item), "{report:?}");
+    }
+}
+
+#[test]
+fn the_owners_calls_do_not_hide_that_the_mirrors_own_fail() {
+    for (code, kind) in [(ErrorCode::PeerRefused, "link-refused"), (ErrorCode::PeerUnreachable, "link-unreachable")] {
+        let mut world = World::linked(&terms());
+        world.mirror_call_error = Some(code);
+        world.run(7_000);
+        for _ in 0..20 {
+            world.run(100);
+            let described = world.describe(1);
+            assert!(described.problems.iter().any(|problem| problem.kind == kind), "{described:?}");
+            assert_eq!(described.lag_records, None);
+        }
+        world.mirror_call_error = None;
+        world.run(5_000);
+        world.assert_healthy();
     }
 }

@@ -65,6 +65,8 @@ pub(super) struct World {
     pub(super) is_disconnected: bool,
     /// Calls between the sites fail at once.
     pub(super) refuses_calls: bool,
+    /// The calls of site 1 fail in this way, while those of site 0 arrive.
+    pub(super) mirror_call_error: Option<ErrorCode>,
     pub(super) is_kafka: bool,
     /// What Kafka's catalog has in the fields of these names.
     pub(super) groups_unchecked: &'static str,
@@ -114,6 +116,7 @@ impl World {
             asked: BTreeSet::new(),
             is_disconnected: false,
             refuses_calls: false,
+            mirror_call_error: None,
             is_kafka: false,
             groups_unchecked: "",
             switchover_refusal: "",
@@ -257,6 +260,9 @@ impl World {
     }
 
     fn ask_peer(&mut self, giver: Giver, job: JobId, request: PeerRequest) {
+        if let Some(code) = self.mirror_call_error.filter(|_| giver.0 == 1) {
+            return self.answer_peer(giver, job, Err(ApiError::new(code, "the login has failed")));
+        }
         let other = 1 - giver.0;
         let response = match request.request.unwrap() {
             _ if self.is_disconnected => Err(ApiError::new(ErrorCode::PeerUnreachable, "it is disconnected")),
