@@ -302,7 +302,7 @@ pub(crate) struct Loss {
     /// Empty in all but the latest losses.
     #[prost(string, tag = "3")]
     pub(crate) message: String,
-    /// The message warns that deleted keys may remain. Releases before 0.4 do not set it, so their warning may be repeated once.
+    /// The message warns that deleted keys may remain. Release 0.3 drops this field, so a coordinator restores it from the message.
     #[prost(bool, tag = "4")]
     pub(crate) warns_of_deleted_keys: bool,
     /// The offsets that the message names.

@@ -13,6 +13,7 @@ use super::peer::Peer;
 use super::reports::{ReportTimes, date, is_shown};
 use super::surveys::Surveys;
 use super::switches::Switches;
+use super::tombstones::{end_warning, restore_warning};
 use crate::context::{Cx, Moment, since_wall};
 use crate::effects::Now;
 use crate::grants::Grants;
@@ -59,10 +60,12 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn load(cx: &mut Cx) -> Self {
         let (link, now) = (cx.link.id, cx.now.mono);
+        let mut memo: Memo = cx.store.get(&key(Kind::Memo, link, &[])).unwrap_or_default();
+        memo.losses.iter_mut().for_each(restore_warning);
         Self {
             began: now,
             unheld_since: now,
-            memo: cx.store.get(&key(Kind::Memo, link, &[])).unwrap_or_default(),
+            memo,
             switches: Switches { latest: cx.store.get(&key(Kind::Switch, link, &[])), since: now },
             cut: cx.store.load_cut(cx.out, link),
             ..Self::default()
@@ -79,7 +82,7 @@ impl Shared {
         if self.memo.turn != link.turn {
             (self.memo.turn, self.memo.confirmed_wall) = (link.turn, now.wall);
             // The switch has reported them, and no later source can tell which keys were deleted.
-            self.memo.losses.iter_mut().for_each(|loss| loss.warns_of_deleted_keys = false);
+            self.memo.losses.iter_mut().for_each(end_warning);
         }
         if link.state.copies() {
             widen_fence(&mut self.memo, link.terms.max_lag_ms);

@@ -32,6 +32,10 @@ use crate::stored::{CatchUp, Checked, Loss, Prefix, Recopy, StoredCut, Watched};
 
 /// Joins a report to the one that it replaces.
 const BEFORE: &str = "; before that, ";
+/// Every warning of deleted keys has these words, also in release 0.3. They are stored, so they must not change.
+const DELETED_KEYS: &str = "may have keys that were deleted";
+/// Begins such a warning once a switch has ended it. It is stored, too.
+const SWITCHED: &str = "before a switch: ";
 
 /// How long this cluster keeps the tombstones of a topic. None if it is not compacted.
 pub(super) fn tombstone_ms(image: &MetadataImage, topic: TopicId) -> Option<Millis> {
@@ -417,6 +421,19 @@ fn source_holds_back(shared: &Shared) -> bool {
     shared.peer.end.as_ref().is_some_and(|theirs| theirs.holds_back)
 }
 
+/// Release 0.3 stores only the words of a warning, and keeps only those when it writes the memo again.
+pub(super) fn restore_warning(loss: &mut Loss) {
+    let latest = loss.message.split(BEFORE).next().unwrap_or_default();
+    loss.warns_of_deleted_keys |= latest.contains(DELETED_KEYS) && !latest.starts_with(SWITCHED);
+}
+
+/// Ends a warning so that [`restore_warning`] does not bring it back.
+pub(super) fn end_warning(loss: &mut Loss) {
+    if std::mem::take(&mut loss.warns_of_deleted_keys) && !loss.message.is_empty() {
+        loss.message.insert_str(0, SWITCHED);
+    }
+}
+
 /// Whether a loss says that a topic which is still in a link may have deleted keys.
 pub(super) fn is_unmended(image: &MetadataImage, loss: &Loss) -> bool {
     loss.warns_of_deleted_keys && topic_id(&loss.topic_id).is_ok_and(|id| image.links.of_topic(id).is_some())
@@ -499,7 +516,7 @@ fn copy_anew_or_warn(
     // A source that holds back forgets no more. Its new leader had compacted further than the old one, so the next copy can succeed.
     let skips_pause = source_holds_back(shared) && recent.is_none_or(|loss| !loss.warns_of_deleted_keys);
     if is_futile || (is_repeated && !skips_pause) {
-        let warning = format!("the compacted topic {name} may have keys that were deleted: {why}");
+        let warning = format!("the compacted topic {name} {DELETED_KEYS}: {why}");
         let message = match recent {
             Some(loss) if loss.warns_of_deleted_keys => return,
             // The report about a log that is set aside must stay.

@@ -1,6 +1,7 @@
 //! Creating, altering and deleting links, the rounds of a mirror, and what both ends report.
 
 use bytes::Bytes;
+use prost::Message;
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, LeaderEpoch, LinkId, TopicPartition};
 use protocol::metadata::backup::{Restore, Tenure};
@@ -27,6 +28,7 @@ use crate::inspect;
 use crate::limits::{LOSS_SHOWN_MS, RECOPY_PAUSE_MS};
 use crate::state_topics::offsets_in_other_links;
 use crate::store::{Kind, key};
+use crate::stored::Memo;
 
 fn delete(world: &mut World, site: usize, force: bool) -> Result<(), ErrorCode> {
     world
@@ -480,6 +482,37 @@ fn a_second_copy_that_takes_too_long_is_reported_and_never_begun_again() {
     assert_eq!((warns(&mut world), rewinds(&world)), (true, 1));
     world.run(RECOPY_PAUSE_MS + 5_000);
     assert_eq!((warns(&mut world), rewinds(&world)), (true, 1));
+}
+
+/// Leaves the mirror's warnings as a coordinator of release 0.3 writes them, and moves the coordinator.
+fn keep_only_the_words_of_warnings(world: &mut World) {
+    let memo_key = key(Kind::Memo, world.sites[1].link().unwrap().id, &[]);
+    let mut memos = world.sites[1].records.iter_mut().filter(|record| record.key == memo_key);
+    let value = memos.next_back().unwrap().value.as_mut().unwrap();
+    let mut memo = Memo::decode(&value[1..]).unwrap();
+    memo.losses.iter_mut().for_each(|loss| loss.warns_of_deleted_keys = false);
+    *value = [&value[..1], &memo.encode_to_vec()[..]].concat().into();
+    world.restart(1);
+}
+
+#[test]
+fn a_warning_of_deleted_keys_outlasts_a_coordinator_of_an_older_release_until_a_switch() {
+    let mut world = stalled_first_copy();
+    world.run(25_000);
+    world.is_producing = false;
+    world.run(20_000);
+    world.stalled.clear();
+    world.run(10_000);
+    keep_only_the_words_of_warnings(&mut world);
+    world.run(3_000);
+    let warnings = world.switch(1, SwitchKind::Failover).unwrap().warnings;
+    assert!(warnings.iter().any(|it| it.contains("shop.orders may have keys that were deleted")), "{warnings:?}");
+    world.run_until(5_000, |world| world.takes_writes(1));
+    keep_only_the_words_of_warnings(&mut world);
+    world.run(1_000);
+    let memo_key = key(Kind::Memo, world.sites[1].link().unwrap().id, &[]);
+    let last = world.sites[1].records.iter().rfind(|record| record.key == memo_key).unwrap();
+    assert!(!Memo::decode(&last.value.as_ref().unwrap()[1..]).unwrap().losses[0].warns_of_deleted_keys);
 }
 
 #[test]
