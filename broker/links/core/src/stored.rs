@@ -545,6 +545,8 @@ pub(crate) struct Part {
     pub(crate) epochs: Vec<i64>,
     #[prost(int64, optional, tag = "10")]
     pub(crate) held_since: Option<i64>,
+    #[prost(bool, tag = "11")]
+    pub(crate) is_read_before: bool,
     #[prost(message, optional, tag = "15")]
     pub(crate) unshown_group: Option<UnshownGroup>,
 }
@@ -573,6 +575,8 @@ pub(crate) struct CutTopic {
     pub(crate) rewinds: u64,
     /// If a partial cut holds it back: the time of these ends, in ms since 1970.
     pub(crate) held_since: Option<i64>,
+    /// It has `cut.order=before` at the source, and not here. Below `metadata.version` 9 that config cannot be copied.
+    pub(crate) is_read_before: bool,
 }
 
 /// The cut that a failover would use.
@@ -678,6 +682,7 @@ impl StoredCut {
                     epochs,
                     rewinds: topic.rewinds,
                     held_since: topic.held_since,
+                    is_read_before: topic.is_read_before,
                     ..Part::default()
                 };
                 parts.insert(name(b't', id.0.as_bytes(), piece), part);
@@ -728,6 +733,7 @@ impl StoredCut {
                 topic.ends.extend(part.ends);
                 topic.epochs.extend(part.epochs);
                 (topic.rewinds, topic.held_since) = (part.rewinds, part.held_since);
+                topic.is_read_before = part.is_read_before;
             }
             if let Some(group) = part.group {
                 if !group.members.is_empty() {

@@ -87,9 +87,9 @@ impl DryRuns {
 }
 
 /// Names the topics that lose records for their order, since that may be a guess from the name.
-fn offsets_go_back(cx: &Cx, plan: &Plan) -> Option<String> {
+fn offsets_go_back(cx: &Cx, shared: &Shared, plan: &Plan) -> Option<String> {
     let topics = plan.rewinds.iter().filter_map(|(at, _)| cx.image.topics.get(at.topic));
-    let before = topics.filter(|topic| cx.image.cut_order(topic) == CutOrder::Before);
+    let before = topics.filter(|topic| shared.cut_order(cx.image, topic) == CutOrder::Before);
     let names: BTreeSet<&str> = before.map(|topic| topic.name.as_str()).collect();
     let names = first_of(names.first()?, names.len());
     Some(format!(
@@ -101,13 +101,14 @@ fn offsets_go_back(cx: &Cx, plan: &Plan) -> Option<String> {
 fn of_state_topics(cx: &Cx, shared: &Shared, plan: &Plan) -> Vec<String> {
     let (image, link, outcomes) = (cx.image, cx.link.id, &plan.outcomes);
     let compacted = compacted_offsets(image, link, outcomes, |topic| may_be_compacted(cx, shared, topic));
-    let offsets = [offsets_go_back(cx, plan), offsets_in_other_links(image, link), compacted];
+    let offsets = [offsets_go_back(cx, shared, plan), offsets_in_other_links(image, link), compacted];
     offsets.into_iter().flatten().chain(lost_schemas(image, outcomes)).collect()
 }
 
 /// The warning for a failover that cannot keep the order of the cut.
-fn offsets_may_be_ahead(cx: &Cx) -> Option<String> {
-    let mut topics = topics_of(cx.image, cx.link.id).filter(|topic| cx.image.cut_order(topic) == CutOrder::Before);
+fn offsets_may_be_ahead(cx: &Cx, shared: &Shared) -> Option<String> {
+    let mut topics =
+        topics_of(cx.image, cx.link.id).filter(|topic| shared.cut_order(cx.image, topic) == CutOrder::Before);
     let first = topics.next()?;
     let names = first_of(&first.name, 1 + topics.count());
     Some(format!(
@@ -207,7 +208,7 @@ pub(super) fn reassess(cx: &mut Cx, shared: &mut Shared, catalog: Option<&Catalo
     let is_outdated = |it: &&Switch| options.uses_cut && torn.iter().any(|new| !it.report.warnings.contains(new));
     let Some(mut switch) = shared.switches.latest.as_ref().filter(is_outdated).cloned() else { return };
     let mut found = SwitchReport { warnings: torn, ..SwitchReport::default() };
-    found.warnings.extend(offsets_may_be_ahead(cx));
+    found.warnings.extend(offsets_may_be_ahead(cx, shared));
     state_rpo(cx, shared, catalog, &plan.leaving, &mut found);
     let report = &mut switch.report;
     (report.is_atomic, report.rpo_ms) = (false, found.rpo_ms.and(report.rpo_ms));
@@ -238,7 +239,7 @@ pub(super) fn assess(
     let is_only_from_kafka = torn.len() == 1 && !options.keeps_all && cut.is_some_and(|cut| !cut.head.is_atomic);
     let keeps_order = (report.is_atomic || is_only_from_kafka) && cut.is_some_and(|cut| cut.head.is_ordered);
     if options.uses_cut && !keeps_order {
-        report.warnings.extend(offsets_may_be_ahead(cx));
+        report.warnings.extend(offsets_may_be_ahead(cx, shared));
     }
     report.warnings.extend(torn);
     report.warnings.extend(of_state_topics(cx, shared, plan));

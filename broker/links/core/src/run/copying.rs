@@ -4,6 +4,7 @@
 //! rewound since. Every other topic that existed then is named, as left out or as deleted.
 
 use protocol::ids::{Millis, TopicId, TopicPartition};
+use protocol::metadata::configs::cut_order::{CUT_ORDER, CutOrder};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
@@ -82,7 +83,15 @@ pub(super) fn to_store(image: &MetadataImage, cut: &Pending, has: impl Fn(&Topic
     let topic = |(id, ends): (&TopicId, &Vec<PartitionEnd>)| {
         let rewinds = rewinds(image, *id, ends.len());
         let epochs = ends.iter().map(|end| end.last_epoch.map_or(-1, i64::from)).collect();
-        (*id, CutTopic { ends: ends.iter().map(|end| end.high_watermark).collect(), epochs, rewinds, held_since: None })
+        (
+            *id,
+            CutTopic {
+                ends: ends.iter().map(|end| end.high_watermark).collect(),
+                epochs,
+                rewinds,
+                ..CutTopic::default()
+            },
+        )
     };
     StoredCut {
         head: cut.head.clone(),
@@ -270,6 +279,7 @@ impl Copying {
         let link = cx.link;
         let mut cut = to_store(cx.image, &reached, |topic| topics.contains(topic));
         self.first_epochs.retain(|id, _| !topics.contains(id));
+        note_orders(cx.image, following, &mut cut);
         complete_groups(cx, shared, following, &reached, newest, &mut cut);
         match held.as_ref().zip(shared.cut.as_ref()) {
             Some((held, stored)) => partial_cuts::hold_back(cx, stored, &reached, held, &mut cut),
@@ -395,6 +405,17 @@ fn note_older_topics(following: &Following, cut: &mut StoredCut) -> bool {
         older.filter_map(|topic| topic_id(&topic.topic_id).ok()).filter(|id| !cut.knows(*id)).collect();
     cut.deleted.extend(&unknown);
     !unknown.is_empty()
+}
+
+/// Tells a cut which topics a failover has to take back to it, although their configs here do not say so.
+fn note_orders(image: &MetadataImage, following: &Following, cut: &mut StoredCut) {
+    let listed = following.catalog.iter().flat_map(|catalog| &catalog.topics);
+    let before = listed.filter(|topic| topic.configs.iter().any(|it| it.key == CUT_ORDER && it.value == "before"));
+    for topic in before.filter_map(|topic| image.topics.get(topic_id(&topic.topic_id).ok()?)) {
+        if let Some(stored) = cut.topics.get_mut(&topic.id) {
+            stored.is_read_before = image.cut_order(topic) != CutOrder::Before;
+        }
+    }
 }
 
 /// Tells the next cut which of the topics that it leaves out were rewound.

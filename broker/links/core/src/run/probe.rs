@@ -162,7 +162,7 @@ fn is_in_cut(shared: &Shared, options: Options, topic: &Topic) -> bool {
 
 /// Whether they keep no record at all beyond it.
 fn ends_at_cut(cx: &Cx, shared: &Shared, options: Options, topic: &Topic) -> bool {
-    match cx.image.cut_order(topic) {
+    match shared.cut_order(cx.image, topic) {
         CutOrder::Before => true,
         CutOrder::Normal => options.is_at_cut,
         // Running producers may use the schemas beyond the cut.

@@ -1,8 +1,10 @@
 //! What every role of a link works with: its records in `__links`, and what the peer, the brokers and the controller have last said.
 
 use protocol::ids::{Millis, TopicId, TopicPartition};
+use protocol::metadata::configs::cut_order::CutOrder;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
+use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::{RemoveLink, change_link_request::Change};
 use protocol::rpc::pb::links::v1::CopyState;
@@ -181,6 +183,12 @@ impl Shared {
         let is_replaced = self.peer.orphans.get(&at.topic) == Some(&true);
         let count = self.peer.partition_counts.as_ref()?.get(&at.topic).copied().or(is_replaced.then_some(0))?;
         self.surveys.seen.get(at).filter(|log| log.state == CopyState::Missing && at.partition as usize >= count)
+    }
+
+    /// The order by which a failover treats a topic.
+    pub(super) fn cut_order(&self, image: &MetadataImage, topic: &Topic) -> CutOrder {
+        let stored = self.cut.as_ref().and_then(|cut| cut.topics.get(&topic.id));
+        if stored.is_some_and(|stored| stored.is_read_before) { CutOrder::Before } else { image.cut_order(topic) }
     }
 
     /// Where a partition ended at the stored cut, or 0.

@@ -62,6 +62,12 @@ fn a_memo() {
 }
 
 #[test]
+fn a_part_of_a_topic_that_only_the_source_reads_before_others() {
+    let part = crate::stored::Part { is_read_before: true, ..Default::default() };
+    check(key(Kind::Part, link(), &[]), part, record("04 L", "01 5801"));
+}
+
+#[test]
 fn a_memo_with_a_warning_of_deleted_keys() {
     let memo = Memo { losses: vec![Loss { warns_of_deleted_keys: true, ..Loss::default() }], ..Memo::default() };
     check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 3a02 2001"));
@@ -180,7 +186,8 @@ fn a_cut_with_every_kind_of_part_and_the_removal_of_one() {
     };
     let mut cut = StoredCut {
         head,
-        topics: [(id(1), CutTopic { ends: vec![5, 300], epochs: Vec::new(), rewinds: 6, held_since: None })].into(),
+        topics: [(id(1), CutTopic { ends: vec![5, 300], epochs: Vec::new(), rewinds: 6, ..CutTopic::default() })]
+            .into(),
         groups: [("a".to_owned(), vec![offset])].into(),
         unshown_groups: [].into(),
         members: [].into(),

@@ -27,6 +27,7 @@ fn cut(number: u64, topics: &[(u8, Vec<u64>)]) -> StoredCut {
         epochs: (-1..).take(ends.len()).collect(),
         rewinds: 0,
         held_since: None,
+        is_read_before: false,
     };
     let topics = topics.iter().map(|(topic, ends)| (id(*topic), of(ends))).collect();
     StoredCut { head: Head { id: number, ..Head::default() }, topics, ..StoredCut::default() }

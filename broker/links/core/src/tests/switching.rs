@@ -412,11 +412,17 @@ fn a_failover_tells_of_a_topic_that_the_mirror_has_not_created() {
 
 /// The owner is lost. The mirror has two plain records in `shop.offsets` and in `shop.plain`, of which the cut has one.
 fn ahead_of_the_cut() -> (World, [TopicPartition; 2]) {
+    ahead_of_the_cut_after(|_| {})
+}
+
+/// The same, with a change that is made before the first record.
+fn ahead_of_the_cut_after(change: fn(&mut World)) -> (World, [TopicPartition; 2]) {
     let (mut world, both) = (World::new(), [2, 3].map(|number| TopicPartition { topic: id(number), partition: 0 }));
     world.sites[0].cluster.create(id(2), "shop.offsets");
     world.sites[0].cluster.set(ConfigResource::Topic(id(2)), "cleanup.policy", "compact");
     world.sites[0].cluster.create(id(3), "shop.plain");
     world.create(&terms()).unwrap();
+    change(&mut world);
     for _ in 0..2 {
         for at in both {
             let record = Entry { epoch: 0, transaction: 0, is_commit: false };
@@ -448,6 +454,19 @@ fn a_failover_takes_offsets_back_to_the_cut_and_other_topics_only_if_asked() {
             assert_eq!(report.warnings.iter().any(|warning| warning.contains("shop.offsets may be ahead")), keep_all);
         }
     }
+}
+
+#[test]
+fn a_mirror_that_cannot_copy_the_order_of_a_topic_yet_takes_it_back_to_the_cut() {
+    let (mut world, both) = ahead_of_the_cut_after(|world| {
+        let image = &mut world.sites[1].cluster.image;
+        (image.cluster.metadata_version, image.batch_no) = (Feature::CutOrder.since() - 1, image.batch_no.next());
+        world.sites[0].cluster.set(ConfigResource::Topic(id(3)), "cut.order", "before");
+    });
+    world.restart(1);
+    world.switch(1, Failover).unwrap();
+    world.run_until(5_000, |world| world.takes_writes(1));
+    assert_eq!(both.map(|at| world.sites[1].log(at).end()), [1, 1]);
 }
 
 #[test]
