@@ -3,6 +3,7 @@
 use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::ids::{BrokerId, LinkId, Millis, TopicPartition};
 use protocol::limits::ERROR_TEXT_BYTES_MAX;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::Link;
 use protocol::metadata::topics::{Partition, Topic};
@@ -155,6 +156,11 @@ impl<'a> Cx<'a> {
 pub(crate) fn command(link: &Link, change: Change) -> ChangeLinkRequest {
     let link_id = link_id_bytes(link.id);
     ChangeLinkRequest { link_id, step: link.step, change: Some(change), ..ChangeLinkRequest::default() }
+}
+
+/// Whether a broker of release 0.3 may coordinate anything here. One that is down can come back.
+pub(crate) fn has_older_broker(image: &MetadataImage) -> bool {
+    image.brokers.iter().any(|broker| !Feature::CutOrder.is_allowed_at(broker.max_metadata_version))
 }
 
 pub(crate) fn topics_of(image: &MetadataImage, link: LinkId) -> impl Iterator<Item = &Topic> {

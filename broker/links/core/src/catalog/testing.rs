@@ -97,6 +97,24 @@ impl Cluster {
         cluster
     }
 
+    /// Registers a broker of release 0.3, which stays fenced.
+    pub(crate) fn add_older_broker(&mut self) {
+        let endpoint = Endpoint { host: "b2".to_owned(), port: 9_092 };
+        self.apply(Fact::BrokerRegistered(BrokerRegistered {
+            broker: BrokerId(2),
+            epoch: BrokerEpoch(2),
+            process_id: id(98).0,
+            internal: endpoint.clone(),
+            client: endpoint,
+            locality: "eu/dc1/r2".parse().expect("it is a locality"),
+            directories: vec![id(98).0],
+            min_metadata_version: 1,
+            max_metadata_version: 8,
+            seen: BrokerView::default(),
+            proof_admissible: false,
+        }));
+    }
+
     pub(crate) fn apply(&mut self, fact: Fact) {
         self.image.fold(&fact);
         self.image.batch_no = self.image.batch_no.next();

@@ -21,7 +21,7 @@ use super::{deleted_copies, hand_back, is_kafka, lost_creation, partial_cuts, tr
 use crate::catalog::added_topics;
 use crate::catalog::findings::shown;
 use crate::catalog::topics::misnamed;
-use crate::context::{Cx, Out, name_of, seconds, topics_of};
+use crate::context::{Cx, Out, has_older_broker, name_of, seconds, topics_of};
 use crate::effects::{JobId, RequestId};
 use crate::limits::{DRY_RUNS_MAX, HELD_TOPICS_NAMED_MAX, OFFLINE_PATIENCE_MS};
 use crate::state_topics::{compacted_offsets, lost_schemas, offsets_in_other_links};
@@ -238,7 +238,8 @@ pub(super) fn assess(
     // A cut from Kafka may tear transactions, but it has the order.
     let is_only_from_kafka = torn.len() == 1 && !options.keeps_all && cut.is_some_and(|cut| !cut.head.is_atomic);
     let keeps_order = (report.is_atomic || is_only_from_kafka) && cut.is_some_and(|cut| cut.head.is_ordered);
-    if options.uses_cut && !keeps_order {
+    // An older coordinator could take the failover over, and would keep the offsets beyond the cut.
+    if options.uses_cut && (!keeps_order || has_older_broker(cx.image)) {
         report.warnings.extend(offsets_may_be_ahead(cx, shared));
     }
     report.warnings.extend(torn);

@@ -10,12 +10,13 @@ use protocol::rpc::pb::cuts::v1::Cut;
 
 use super::importer::Importer;
 use super::shared::Shared;
-use crate::context::Cx;
+use crate::context::{Cx, has_older_broker};
 use crate::stored::CompleteLists;
 
 /// Call this before a mirror opens as the owner of `turn`.
 pub(super) fn note_opening(cx: &mut Cx, shared: &mut Shared, importer: &Importer, turn: u64) {
-    let stored = importer.offsets.stored_common().and_then(Option::as_ref);
+    // An older group coordinator confirms an import without storing the lists.
+    let stored = importer.offsets.stored_common().and_then(Option::as_ref).filter(|_| !has_older_broker(cx.image));
     let imported = stored.iter().flat_map(|it| &it.topics).map(|topic| topic.topic_id.clone()).collect();
     let incarnation = cx.image.cluster.incarnation;
     shared.memo.complete_lists = Some(CompleteLists { turn, incarnation, imported, deleted_from_ms: None });

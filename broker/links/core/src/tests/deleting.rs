@@ -83,6 +83,19 @@ fn a_group_that_is_deleted_right_after_a_switch_loses_its_offsets_in_the_former_
 }
 
 #[test]
+fn a_new_owner_with_an_older_broker_drops_no_offsets_in_the_former_owners_deleted_topic() {
+    let mut world = deleted();
+    world.sites[0].deleted_topics = deleted_with(&["shop.a", "shop.b"]);
+    world.sites[1].deleted_topics = deleted_with(&["shop.b"]);
+    world.sites[1].cluster.add_older_broker();
+    world.run(4_000);
+    world.switch(1, Switchover).unwrap();
+    world.run(10_000);
+    assert!(world.sites[1].state().is_some_and(|state| state.owns()));
+    assert_eq!(world.sites[0].imported_deleted, None);
+}
+
+#[test]
 fn a_deleted_topic_with_too_many_groups_is_left_out_as_a_whole() {
     let mut world = deleted();
     world.sites[0].deleted_topics = deleted_with(&[]);

@@ -470,6 +470,16 @@ fn a_mirror_that_cannot_copy_the_order_of_a_topic_yet_takes_it_back_to_the_cut()
 }
 
 #[test]
+fn a_failover_that_an_older_coordinator_could_finish_warns_that_offsets_may_be_ahead() {
+    let (mut world, _) = ahead_of_the_cut();
+    world.sites[1].cluster.add_older_broker();
+    world.switch(1, Failover).unwrap();
+    world.run_until(5_000, |world| world.takes_writes(1));
+    let warnings = world.last_switch(1).warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("shop.offsets may be ahead")), "{warnings:?}");
+}
+
+#[test]
 fn a_failover_to_the_cut_of_an_older_release_warns_that_offsets_may_be_ahead() {
     let mut world = World::new();
     world.orders_cuts = false;
