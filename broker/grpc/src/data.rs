@@ -332,9 +332,9 @@ impl Data for DataService {
 
     async fn routing(&self, request: Request<RoutingRequest>) -> Result<Response<RoutingResponse>, Status> {
         let caller = self.caller(request.extensions());
-        let transactional_id = request.get_ref().transactional_id.clone();
+        let (transactional_id, group) = (request.get_ref().transactional_id.clone(), request.get_ref().group.clone());
         let routing = routing::routing(&self.context, &caller, translate::topics(request.into_inner()));
-        Ok(Response::new(translate::routing(&routing.map_err(status)?, &transactional_id)))
+        Ok(Response::new(translate::routing(&routing.map_err(status)?, &transactional_id, &group)))
     }
 
     async fn describe_replica(

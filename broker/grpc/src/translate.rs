@@ -237,7 +237,7 @@ pub(crate) fn topics(request: data::RoutingRequest) -> Topics {
     if request.all { Topics::All } else { Topics::Named(request.topics) }
 }
 
-pub(crate) fn routing(routing: &Routing, transactional_id: &str) -> data::RoutingResponse {
+pub(crate) fn routing(routing: &Routing, transactional_id: &str, group: &str) -> data::RoutingResponse {
     let image = &*routing.image;
     let broker = |b: &Broker| {
         Some(data::RoutingBroker {
@@ -258,13 +258,13 @@ pub(crate) fn routing(routing: &Routing, transactional_id: &str) -> data::Routin
         incarnation: image.cluster.incarnation,
         batch_no: image.batch_no.0,
         brokers: image.brokers.iter().filter_map(broker).collect(),
-        links: image.links.iter().map(|link| routing_link(link, &topics, transactional_id)).collect(),
+        links: image.links.iter().map(|link| routing_link(link, &topics, transactional_id, group)).collect(),
         topics,
     }
 }
 
-/// Only a client that may see one of the link's topics learns who its peer is, and whether it has a transactional id.
-fn routing_link(link: &Link, seen: &[data::RoutingTopic], transactional_id: &str) -> data::RoutingLink {
+/// Only a client that may see one of the link's topics learns who its peer is, and whether it has a transactional id or a group.
+fn routing_link(link: &Link, seen: &[data::RoutingTopic], transactional_id: &str, group: &str) -> data::RoutingLink {
     let id = uuid_bytes(link.id.0);
     let is_seen = seen.iter().any(|topic| topic.link_id == id);
     data::RoutingLink {
@@ -275,6 +275,7 @@ fn routing_link(link: &Link, seen: &[data::RoutingTopic], transactional_id: &str
         has_transactional_id: is_seen
             && !transactional_id.is_empty()
             && link.terms.transactional_ids.matches(transactional_id),
+        has_group: is_seen && !group.is_empty() && link.terms.groups.matches(group),
     }
 }
 
@@ -305,6 +306,17 @@ mod tests {
     use broker_replica::lease::{Lease, Now};
     use bytes::Bytes;
     use protocol::ids::LeaderEpoch;
+    use protocol::metadata::links::{Patterns, Terms};
+
+    #[test]
+    fn only_a_client_that_sees_a_topic_of_a_link_learns_that_it_has_a_group() {
+        let terms = Terms { groups: Patterns(vec!["g".to_owned()]), ..Terms::default() };
+        let link = Link { terms, ..Link::default() };
+        let linked = [data::RoutingTopic { link_id: uuid_bytes(link.id.0), ..Default::default() }];
+        assert!(routing_link(&link, &linked, "", "g").has_group);
+        assert!(!routing_link(&link, &linked, "g", "other").has_group);
+        assert!(!routing_link(&link, &[data::RoutingTopic::default()], "", "g").has_group);
+    }
 
     #[test]
     fn an_offset_is_not_sent_after_the_lease_and_its_grace() {

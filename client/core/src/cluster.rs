@@ -483,8 +483,8 @@ impl Cluster {
             // A member that has no partitions learns only from these that its group has failed over.
             topics.extend(routes.group_topics.iter().cloned());
         }
-        let transactional_id = routes.transactional_id.clone();
-        RoutingRequest { topics: topics.into_iter().collect(), all: false, transactional_id }
+        let (transactional_id, group) = (routes.transactional_id.clone(), routes.group().to_owned());
+        RoutingRequest { topics: topics.into_iter().collect(), all: false, transactional_id, group }
     }
 
     /// Fetches the routing of the owner that a mirror has named. If that fails, the mirror will name one again.

@@ -37,7 +37,7 @@ impl Coordinator {
         loop {
             let node = self.node()?;
             let answer = match self.vet(&node).await {
-                Ok(()) if self.cluster.routes().is_group_at_former_owner() => {
+                Ok(()) if self.cluster.routes().may_group_be_at_former_owner() => {
                     // After a switchover, the routing soon shows a mirror.
                     self.cluster.refresh_soon();
                     let text = "the group's cluster has not heard that another one has taken over some of its topics";

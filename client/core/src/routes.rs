@@ -48,6 +48,8 @@ pub(crate) struct Routes {
     /// The latest turn that was heard of each link. It outlives the link, like the claim of a place.
     turns: BTreeMap<Bytes, u64>,
     main: ClusterNo,
+    /// Empty if the client has none.
+    group: String,
     /// The topics of the client's group. The main cluster follows these or, without a group, all topics.
     pub(crate) group_topics: BTreeSet<String>,
     /// Empty if the client has none.
@@ -59,7 +61,7 @@ pub(crate) struct Routes {
 
 impl Routes {
     pub(crate) fn new() -> Self {
-        let (places, turns, group_topics, transactional_id, bootstrap) = Default::default();
+        let (places, turns, group, group_topics, transactional_id, bootstrap) = Default::default();
         let clusters = vec![Arc::default()];
         let (has_home, is_stationary) = (false, false);
         Self {
@@ -67,6 +69,7 @@ impl Routes {
             places,
             turns,
             main: FIRST,
+            group,
             group_topics,
             transactional_id,
             bootstrap,
@@ -83,6 +86,22 @@ impl Routes {
     /// Names the first cluster, before any has answered.
     pub(crate) fn set_home(&mut self, cluster: Uuid) {
         (self.clusters[FIRST], self.has_home) = (Arc::new(Routing::named(cluster)), true);
+    }
+
+    /// Names the client's group, and forgets which link had the one before. Returns whether the clusters have to be asked again.
+    pub(crate) fn set_group(&mut self, name: &str) -> bool {
+        if self.group == name {
+            return false;
+        }
+        name.clone_into(&mut self.group);
+        for routing in &mut self.clusters {
+            Arc::make_mut(routing).links.values_mut().for_each(|end| end.has_group = None);
+        }
+        self.clusters.iter().any(|routing| !routing.links.is_empty())
+    }
+
+    pub(crate) fn group(&self) -> &str {
+        &self.group
     }
 
     pub(crate) fn has_home(&self) -> bool {
@@ -230,7 +249,7 @@ impl Routes {
                 self.settle(&name, number);
             }
         }
-        let may_leave = was_held || self.is_group_at_former_owner();
+        let may_leave = was_held || self.taken_with_group().next().is_some();
         let has_last_topic = may_leave && !self.has_followed_topics(self.main) && self.has_followed_topics(number);
         if has_last_topic || self.has_taken_transactional_id(&theirs) {
             self.main = number;
@@ -381,26 +400,38 @@ impl Routes {
         self.check_in_main("group", group, self.group_topics.iter().map(String::as_str).filter(lacks_copy))
     }
 
-    /// Whether the group is held by some topics in a cluster that has lost others, and has not heard of it. If the group is in their
-    /// link, that cluster would acknowledge commits which never reach the owner. Only once it has heard can it tell.
-    pub(crate) fn is_group_at_former_owner(&self) -> bool {
-        self.taken_unnoticed().next().is_some()
+    /// Whether the group is held by some topics in a cluster that has lost the group's link, and has not heard of it. That would
+    /// acknowledge commits which never reach the owner. It also holds until the cluster has said whether a lost link has the group.
+    pub(crate) fn may_group_be_at_former_owner(&self) -> bool {
+        self.taken_unnoticed().any(|(_, has_group)| has_group != Some(false))
     }
 
-    /// Refuses a group at a former owner, and names the topics that have left.
+    /// Refuses a group at a former owner of its link, and names the topics that have left.
     pub(crate) fn check_owner(&self, group: &str) -> Result<(), Error> {
-        self.check_in_main("group", group, self.taken_unnoticed())
+        self.check_in_main("group", group, self.taken_with_group())
     }
 
-    /// The group's topics that another cluster has taken over, while the main one still claims to own them.
-    fn taken_unnoticed(&self) -> impl Iterator<Item = &str> {
+    /// Those of [`Self::taken_unnoticed`] whose link is known to have the group.
+    fn taken_with_group(&self) -> impl Iterator<Item = &str> {
+        self.taken_unnoticed().filter(|(_, has_group)| *has_group == Some(true)).map(|(name, _)| name)
+    }
+
+    /// The group's topics that another cluster has taken over while the main one still claims to own them, and whether their link has
+    /// the group. Either cluster's word is enough. Release 0.3 does not say, and a group in no link must go on there, so that is a no.
+    fn taken_unnoticed(&self) -> impl Iterator<Item = (&str, Option<bool>)> {
         let main = &self.clusters[self.main];
-        self.group_topics.iter().map(String::as_str).filter(move |name| {
-            let Some(place) = self.places.get(*name).filter(|place| place.cluster != self.main) else { return false };
+        self.group_topics.iter().filter_map(move |name| {
+            let place = self.places.get(name).filter(|place| place.cluster != self.main)?;
             // Release 0.3 names no links, and the new owner may have deleted this one.
-            let of_copy = main.topic(name).filter(|copy| copy.id == place.id).map(|copy| copy.claim);
-            let claim = main.links.get(&place.link).map(|end| end.claim).or(of_copy);
-            claim.is_some_and(|claim| claim.is_owner && claim.turn < place.claim.turn)
+            let copy = main.topic(name).filter(|copy| copy.id == place.id);
+            let ours = main.links.get(&place.link).or_else(|| main.links.get(&copy?.link));
+            let theirs = self.clusters[place.cluster].links.get(&place.link);
+            let claim = ours.map(|end| end.claim).or(copy.map(|copy| copy.claim))?;
+            let has_group = match theirs.and_then(|end| end.has_group) {
+                Some(true) => Some(true),
+                _ => ours.map_or(Some(false), |end| end.has_group),
+            };
+            (claim.is_owner && claim.turn < place.claim.turn).then_some((name.as_str(), has_group))
         })
     }
 

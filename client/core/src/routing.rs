@@ -67,6 +67,8 @@ pub(crate) struct LinkEnd {
     pub(crate) peer: Option<Uuid>,
     /// The client's transactional id belongs to the link.
     pub(crate) has_transactional_id: bool,
+    /// Whether the client's group does. `None`: the cluster has not been asked about this group.
+    pub(crate) has_group: Option<bool>,
 }
 
 impl Claim {
@@ -247,7 +249,8 @@ impl Routing {
             let end = |link: pb::RoutingLink| {
                 let claim = Claim { turn: link.turn, is_owner: !link.is_mirror };
                 let peer = cluster_id::parse(&link.peer_cluster).ok();
-                (link.id, LinkEnd { claim, peer, has_transactional_id: link.has_transactional_id })
+                let (has_transactional_id, has_group) = (link.has_transactional_id, Some(link.has_group));
+                (link.id, LinkEnd { claim, peer, has_transactional_id, has_group })
             };
             self.links = answer.links.into_iter().map(end).collect();
         }

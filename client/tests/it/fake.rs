@@ -150,6 +150,8 @@ pub(crate) struct World {
     pub(crate) is_mirror: bool,
     /// The link that the routing names; `None`: it names none, as in release 0.3.
     pub(crate) link: Option<data::RoutingLink>,
+    /// The one group that is in that link.
+    pub(crate) linked_group: Option<&'static str>,
     /// The owner that a mirror names when it refuses.
     pub(crate) owner: Option<Owner>,
     pub(crate) coordinator: groups::Coordinator,
@@ -247,6 +249,7 @@ impl Fake {
             local_topic: None,
             is_mirror: false,
             link: None,
+            linked_group: None,
             owner: None,
             coordinator: groups::Coordinator::default(),
             txn: txn::Transactions::default(),
@@ -608,13 +611,14 @@ impl data::data_server::Data for Node {
                 topic
             }
         };
+        let has_group = world.linked_group == Some(request.get_ref().group.as_str());
         Ok(Response::new(data::RoutingResponse {
             cluster_id: uuid_bytes(world.cluster_id),
             incarnation: 1,
             batch_no: world.batch_no,
             brokers: world.addresses.iter().map(broker).collect(),
             topics: request.into_inner().topics.into_iter().map(topic).map(unlink).collect(),
-            links: world.link.iter().cloned().collect(),
+            links: world.link.iter().map(|link| data::RoutingLink { has_group, ..link.clone() }).collect(),
         }))
     }
 

@@ -33,7 +33,7 @@ fn set_role(cluster: &Fake, turn: u64, is_mirror: bool) {
 /// Makes a cluster's routing name its link with `peer`.
 fn name_link(cluster: &Fake, turn: u64, is_mirror: bool, peer: &Fake) {
     let peer_cluster = peer.world.lock().cluster_id.to_string();
-    let link = RoutingLink { id: "dr".into(), turn, is_mirror, peer_cluster, has_transactional_id: false };
+    let link = RoutingLink { id: "dr".into(), turn, is_mirror, peer_cluster, ..RoutingLink::default() };
     cluster.world.lock().link = Some(link);
 }
 
@@ -175,13 +175,15 @@ async fn a_group_member_does_not_go_back_to_a_former_owner_while_the_new_one_is_
     assert_eq!(offsets, [1]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_member_with_a_local_topic_commits_nothing_at_a_former_owner() {
+/// East, west and a member of `group` that reads `t` and east's `local`. It has followed `t` through a failover that east has not heard
+/// of. The link has the group `g`.
+async fn member_at_former_owner(group: &str) -> (Watched, Watched, Consumer) {
     let (east, west) = linked().await;
     east.topic("local", 1);
     east.world.lock().local_topic = Some("local");
     for (cluster, is_mirror, peer) in [(&east, false, &west), (&west, true, &east)] {
         name_link(cluster, 1, is_mirror, peer);
+        cluster.world.lock().linked_group = Some("g");
         cluster.append("t", 0, &batch("before"));
     }
     // So that the member begins at the owner.
@@ -189,7 +191,7 @@ async fn a_group_member_with_a_local_topic_commits_nothing_at_a_former_owner() {
     let config = ConsumerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap();
     let config = config.set("enable.auto.commit", "false").unwrap().set("request.timeout.ms", "3000").unwrap();
     let mut consumer = Consumer::new(config);
-    consumer.subscribe(["t", "local"], "g").await.unwrap();
+    consumer.subscribe(["t", "local"], group).await.unwrap();
     assert_eq!(read(&mut consumer).await, (0, "before".to_owned()));
     set_role(&west, 2, false);
     name_link(&west, 2, false, &east);
@@ -197,9 +199,22 @@ async fn a_group_member_with_a_local_topic_commits_nothing_at_a_former_owner() {
     west.restart(1).await;
     east.kill(1).await;
     assert_eq!(read(&mut consumer).await, (1, "after".to_owned()));
-
-    // East has not heard of the failover.
     east.restart(1).await;
+    (east, west, consumer)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_of_a_group_in_no_link_goes_on_committing_at_a_former_owner() {
+    let (east, west, consumer) = member_at_former_owner("unlinked").await;
+    let commit = async { while consumer.commit().await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(10), commit).await.expect("it commits where its group is");
+    assert!(east.world.lock().coordinator.groups["unlinked"].offsets.values().any(|offset| *offset == 2));
+    assert!(west.world.lock().coordinator.groups.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_member_with_a_local_topic_commits_nothing_at_a_former_owner() {
+    let (east, _west, mut consumer) = member_at_former_owner("g").await;
     consumer.commit().await.unwrap_err();
     assert!(east.world.lock().coordinator.groups["g"].offsets.is_empty());
     let error = tokio::time::timeout(Duration::from_secs(10), consumer.recv()).await.expect("in time").unwrap_err();

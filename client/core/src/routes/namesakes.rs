@@ -32,11 +32,13 @@ impl Routes {
     /// those that the member was given: at the other cluster it could be given their namesakes.
     pub(crate) fn confines_coordinator(&self) -> bool {
         let main = &self.clusters[self.main];
-        let mut places = self.group_topics.iter().filter_map(|name| self.places.get(name)).peekable();
-        self.has_home
-            || (!main.links.is_empty()
-                && places.peek().is_some()
-                && places.all(|place| place.cluster == self.main && place.link.is_empty()))
+        let places = || self.group_topics.iter().filter_map(|name| self.places.get(name));
+        let here = || places().filter(|place| place.cluster == self.main);
+        let are_all_local = places().all(|place| place.cluster == self.main && place.link.is_empty());
+        // A group in no link does not follow some of its topics while others hold it here.
+        let stays_behind = main.links.values().all(|end| end.has_group == Some(false))
+            && (here().any(|place| place.link.is_empty()) || places().any(|place| place.cluster != self.main));
+        self.has_home || (!main.links.is_empty() && here().next().is_some() && (are_all_local || stays_behind))
     }
 
     /// Whether the node at this address may be asked for the coordinator.

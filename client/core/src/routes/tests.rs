@@ -38,6 +38,7 @@ impl Said {
             is_mirror,
             peer_cluster: Uuid::from_u128(peer).to_string(),
             has_transactional_id: false,
+            has_group: false,
         });
         self
     }
@@ -61,6 +62,12 @@ impl Said {
     /// The link that was named last has the client's transactional id.
     fn with_transactional_id(mut self) -> Self {
         self.0.links.last_mut().expect("a link").has_transactional_id = true;
+        self
+    }
+
+    /// The link that was named last has the client's group.
+    fn with_group(mut self) -> Self {
+        self.0.links.last_mut().expect("a link").has_group = true;
         self
     }
 
@@ -225,24 +232,72 @@ fn a_transaction_needs_its_topics_at_its_coordinator_and_a_group_at_least_their_
     assert_eq!(outside(routes.check_group("g")), ["local"]);
 }
 
+/// A member of `g` that reads `t` and `local`.
+fn member<const N: usize>(answers: [Said; N]) -> Routes {
+    let mut routes = Routes::new();
+    assert!(!routes.set_group("g"), "no cluster has been asked yet");
+    routes.group_topics = ["t", "local"].map(str::to_owned).into();
+    answers.into_iter().for_each(|said| hear(&mut routes, said));
+    routes
+}
+
+fn west_after_failover() -> Said {
+    from(WEST).owns("dr", 2, EAST).topic("t", 7)
+}
+
 #[test]
 fn a_group_that_a_local_topic_holds_at_a_former_owner_waits_until_that_has_heard() {
-    for release in [std::convert::identity::<Said>, Said::without_links] {
-        let mut routes = knowing([release(east_with_local())]);
-        routes.group_topics = ["t", "local"].map(str::to_owned).into();
-        assert!(!routes.is_group_at_former_owner());
-        let west = release(from(WEST).owns("dr", 2, EAST).topic("t", 7));
+    let (east, west) = (east_with_local().with_group(), west_after_failover().with_group());
+    for (east, west) in
+        [(east.clone(), west.clone()), (east.clone().without_links(), west.clone()), (east, west.without_links())]
+    {
+        let mut routes = member([east]);
+        assert!(!routes.may_group_be_at_former_owner());
         hear(&mut routes, west.clone());
+        assert!(routes.may_group_be_at_former_owner());
         assert!(matches!(routes.check_owner("g"), Err(Error::SpansClusters { topics, .. }) if topics == ["t"]));
 
         let mut resubscribed = routes.clone();
         resubscribed.group_topics.remove("local");
         hear(&mut resubscribed, west);
-        assert_eq!((resubscribed.main(), resubscribed.is_group_at_former_owner()), (1, false));
+        assert_eq!((resubscribed.main(), resubscribed.may_group_be_at_former_owner()), (1, false));
 
-        hear(&mut routes, release(from(EAST).topic("local", 4).mirrors("dr", 2, WEST).topic("t", 7)));
-        assert_eq!((routes.main(), routes.is_group_at_former_owner()), (0, false));
+        hear(&mut routes, from(EAST).topic("local", 4).mirrors("dr", 2, WEST).topic("t", 7).with_group());
+        assert_eq!((routes.main(), routes.may_group_be_at_former_owner()), (0, false));
     }
+}
+
+#[test]
+fn a_group_goes_on_at_a_former_owner_unless_the_lost_link_is_known_to_have_it() {
+    for answers in [
+        [east_with_local(), west_after_failover()],
+        [east_with_local().owns("other", 1, THIRD).with_group(), west_after_failover()],
+        [east_with_local().without_links(), west_after_failover().without_links()],
+    ] {
+        let routes = member(answers);
+        assert_eq!((used_in(&routes, "t"), routes.main()), (WEST, 0));
+        assert!(!routes.may_group_be_at_former_owner() && routes.check_owner("g").is_ok());
+    }
+}
+
+#[test]
+fn a_group_in_no_link_that_a_topic_holds_back_is_not_sought_at_the_peer() {
+    let west = broker_of(WEST);
+    assert!(!member([east_with_local()]).may_coordinate(&west));
+    assert!(!member([east_with_local(), west_after_failover()]).may_coordinate(&west));
+    let in_two_links = from(EAST).owns("other", 1, THIRD).topic("local", 4).owns("dr", 1, WEST).topic("t", 7);
+    assert!(!member([in_two_links, west_after_failover()]).may_coordinate(&west));
+    assert!(member([east_with_local().with_group()]).may_coordinate(&west));
+}
+
+#[test]
+fn what_was_said_of_one_group_does_not_count_for_the_next() {
+    let mut routes = member([east_with_local().with_group(), west_after_failover().with_group()]);
+    assert!(!routes.set_group("g") && routes.check_owner("g").is_err());
+    assert!(routes.set_group("unlinked") && routes.check_owner("unlinked").is_ok());
+    hear(&mut routes, east_with_local());
+    assert!(!routes.may_group_be_at_former_owner());
+    assert!(routes.set_group("g") && routes.may_group_be_at_former_owner(), "until east has answered");
 }
 
 #[test]

@@ -30,6 +30,9 @@ use uuid::Uuid;
 /// `request.timeout.ms`. If another member has the instance id, it tries for at least [`INSTANCE_PATIENCE_MS`].
 pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str) -> Result<(), Error> {
     let config = &shared.config;
+    if shared.cluster.edit_routes(|routes| routes.set_group(name)) {
+        shared.cluster.refresh_soon();
+    }
     shared.cluster.refuse_namesakes(topics.names()).await?;
     shared.cluster.edit_routes(|routes| routes.group_topics = topics.names().iter().cloned().collect());
     let group = Arc::new(Group {
