@@ -272,7 +272,6 @@ impl Site {
                 self.cluster.apply(Fact::PartitionsWaiting(PartitionsWaiting { topic, partitions, is_waiting }));
             }
             None => self.cluster.note_prefixes(&request),
-            other => panic!("these tests give no cause for {other:?}"),
         }
         Ok(ChangeLinkResponse { batch_no: self.cluster.image.batch_no.0 })
     }
