@@ -97,8 +97,9 @@ impl Cluster {
         cluster
     }
 
-    /// Registers a broker of release 0.3, which stays fenced.
+    /// Registers a broker of release 0.3, which stays fenced. Call it before the link exists, since it lowers the `metadata.version`.
     pub(crate) fn add_older_broker(&mut self) {
+        self.image.cluster.metadata_version = 8;
         let endpoint = Endpoint { host: "b2".to_owned(), port: 9_092 };
         self.apply(Fact::BrokerRegistered(BrokerRegistered {
             broker: BrokerId(2),

@@ -14,7 +14,10 @@ use crate::catalog::testing::{id, patterns};
 use crate::limits::{DELETED_TOPICS_BYTES_MAX, DELETED_TOPICS_MAX};
 
 fn deleted() -> World {
-    let mut world = World::linked(&terms());
+    deleted_in(World::linked(&terms()))
+}
+
+fn deleted_in(mut world: World) -> World {
     world.is_producing = false;
     world.run(2_000);
     world.sites[0].cluster.delete(id(1));
@@ -84,10 +87,13 @@ fn a_group_that_is_deleted_right_after_a_switch_loses_its_offsets_in_the_former_
 
 #[test]
 fn a_new_owner_with_an_older_broker_drops_no_offsets_in_the_former_owners_deleted_topic() {
-    let mut world = deleted();
+    let mut world = World::new();
+    world.sites[1].cluster.add_older_broker();
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    let mut world = deleted_in(world);
     world.sites[0].deleted_topics = deleted_with(&["shop.a", "shop.b"]);
     world.sites[1].deleted_topics = deleted_with(&["shop.b"]);
-    world.sites[1].cluster.add_older_broker();
     world.run(4_000);
     world.switch(1, Switchover).unwrap();
     world.run(10_000);

@@ -415,14 +415,14 @@ fn ahead_of_the_cut() -> (World, [TopicPartition; 2]) {
     ahead_of_the_cut_after(|_| {})
 }
 
-/// The same, with a change that is made before the first record.
+/// The same, with a change that is made before the link is created.
 fn ahead_of_the_cut_after(change: fn(&mut World)) -> (World, [TopicPartition; 2]) {
     let (mut world, both) = (World::new(), [2, 3].map(|number| TopicPartition { topic: id(number), partition: 0 }));
     world.sites[0].cluster.create(id(2), "shop.offsets");
     world.sites[0].cluster.set(ConfigResource::Topic(id(2)), "cleanup.policy", "compact");
     world.sites[0].cluster.create(id(3), "shop.plain");
-    world.create(&terms()).unwrap();
     change(&mut world);
+    world.create(&terms()).unwrap();
     for _ in 0..2 {
         for at in both {
             let record = Entry { epoch: 0, transaction: 0, is_commit: false };
@@ -471,8 +471,7 @@ fn a_mirror_that_cannot_copy_the_order_of_a_topic_yet_takes_it_back_to_the_cut()
 
 #[test]
 fn a_failover_that_an_older_coordinator_could_finish_warns_that_offsets_may_be_ahead() {
-    let (mut world, _) = ahead_of_the_cut();
-    world.sites[1].cluster.add_older_broker();
+    let (mut world, _) = ahead_of_the_cut_after(|world| world.sites[1].cluster.add_older_broker());
     world.switch(1, Failover).unwrap();
     world.run_until(5_000, |world| world.takes_writes(1));
     let warnings = world.last_switch(1).warnings;
