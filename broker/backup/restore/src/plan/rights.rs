@@ -1,7 +1,7 @@
 //! Plans the restore of passwords, quotas and ACLs. What is new since the cut is shown and kept.
 
 use access::quotas::{Entity, QuotaKind};
-use access::{Acl, Effect, Principal};
+use access::{Acl, Effect, Principal, ResourceType};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::links::Patterns;
 use protocol::rpc::access as convert;
@@ -119,23 +119,32 @@ pub(super) fn acl_text(acl: &Acl) -> String {
     format!("{effect} {principal} from {host} to {operation} {resource} {name} ({pattern})")
 }
 
-/// The ACLs that are missing: those that deny, and those that allow.
-fn missing_acls(draft: &mut Draft<'_>, catalog: &Catalog) -> Result<[Vec<wire::Acl>; 2], ApiError> {
+/// The ACLs that are missing: those that deny, those that close the cluster, and those that allow.
+///
+/// Under `allow.everyone.if.no.acl.found`, a denial on the cluster also closes that to the caller, unless the permissions come with it.
+fn missing_acls(draft: &mut Draft<'_>, catalog: &Catalog) -> Result<[Vec<wire::Acl>; 3], ApiError> {
     let (image, mut then) = (draft.image, BTreeMap::new());
     for acl in &catalog.acls {
         let acl = convert::acl(acl).map_err(damaged)?;
         then.insert(acl_text(&acl), acl);
     }
-    let (mut denying, mut allowing) = (Vec::new(), Vec::new());
-    for (text, acl) in then.iter().filter(|(_, acl)| !image.access.authorizer.acls.contains(acl)) {
+    let (here, is_on_cluster) = (&image.access.authorizer, |acl: &Acl| acl.pattern.resource == ResourceType::Cluster);
+    let closes_cluster = here.allows_without_acl
+        && then.values().any(|acl| is_on_cluster(acl) && acl.effect == Effect::Deny && !here.acls.contains(acl));
+    let (mut denying, mut closing, mut allowing) = (Vec::new(), Vec::new(), Vec::new());
+    for (text, acl) in then.iter().filter(|(_, acl)| !here.acls.contains(acl)) {
         draft.report.differ("acl", text.clone(), [None, some("present")], false);
-        let list = if acl.effect == Effect::Deny { &mut denying } else { &mut allowing };
+        let list = match acl.effect {
+            _ if closes_cluster && is_on_cluster(acl) => &mut closing,
+            Effect::Deny => &mut denying,
+            Effect::Allow => &mut allowing,
+        };
         list.push(wire::Acl::from(acl));
     }
     for text in image.access.authorizer.acls.iter().map(|acl| acl_text(&acl)).filter(|text| !then.contains_key(text)) {
         draft.report.differ("acl", text, [some("present"), None], true);
     }
-    Ok([denying, allowing])
+    Ok([denying, closing, allowing])
 }
 
 /// Denials go before all other stages, so that no user gets a password back without them.
@@ -147,8 +156,10 @@ pub(super) async fn acls(
     if !draft.is_whole && !request.acls {
         return Ok(());
     }
-    let [denying, allowing] = missing_acls(draft, catalog)?;
-    let (first, last) = (acl_stages(draft, &denying).await?, acl_stages(draft, &allowing).await?);
+    let [denying, closing, allowing] = missing_acls(draft, catalog)?;
+    let mut first = acl_stages(draft, &denying).await?;
+    first.extend(acl_stages(draft, &closing).await?);
+    let last = acl_stages(draft, &allowing).await?;
     draft.stages = first.into_iter().chain(std::mem::take(&mut draft.stages)).chain(last).collect();
     Ok(())
 }

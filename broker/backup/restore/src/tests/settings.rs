@@ -226,6 +226,26 @@ fn wherever_a_restore_is_interrupted_no_password_or_open_default_is_back_without
 }
 
 #[test]
+fn a_denial_that_closes_the_cluster_comes_back_together_with_the_permissions_on_it() {
+    for changes in 0..=2 {
+        let mut world = World::new(3);
+        let on_cluster = |user: &str, effect: &str| {
+            let [resource, name, operation, effect] = ["cluster", access::CLUSTER, "all", effect].map(str::to_owned);
+            wire::Acl { resource, name, operation, effect, ..acl(user) }
+        };
+        let (denial, permission) = (on_cluster("eve", "deny"), on_cluster("ann", "allow"));
+        world.scribe.catalog.acls = vec![acl("bob"), denial.clone(), permission.clone()];
+        world.round();
+        PERMISSIVE.iter().for_each(|(key, value)| world.site.0.lock().set(CLUSTER, key, value));
+        world.site.0.lock().changes_max = Some(changes);
+        assert_eq!(world.restore(&RestoreBackupRequest { acls: true, ..whole() }).is_ok(), changes == 2);
+        let access = world.image().access;
+        let has = |acl: &wire::Acl| access.authorizer.acls.contains(&rights::acl(acl).unwrap());
+        assert_eq!([has(&denial), has(&permission)], [changes > 0; 2], "after {changes}");
+    }
+}
+
+#[test]
 fn rights_that_were_taken_away_after_the_cut_do_not_come_back_without_a_warning() {
     let mut world = World::new(3);
     world.back_up_settings(&[("super.users", "User:eve;User:root")]);
