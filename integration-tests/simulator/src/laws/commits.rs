@@ -174,8 +174,7 @@ impl Commits {
                         let after = with_factor.as_ref().unwrap_or(after);
                         let reports = |b: BrokerId| self.reported.get(&(at, old.leader_epoch, b));
                         elected(at, old, new, before, reports)?;
-                        let has_left =
-                            |b| old.leader.is_some() && self.reported.contains_key(&(at, old.leader_epoch, b));
+                        let has_left = |b| reports(b).into_iter().flatten().any(|end| withdraws(end, old.leader));
                         let dropped = eligible(at, old, new, before, after, has_left)?;
                         let report = |b| old.leader.and(reports(b)).and_then(|all| all.last().copied());
                         // Brokers have removed the logs of a deleted topic that was discarded for room.
@@ -367,6 +366,12 @@ fn moved(
     holds(Law::MovesKeepTheRule, kept, what)
 }
 
+/// Whether a report asks for its replica to leave the ISR and ELR. Without a leader, only that of a retired replica does, and the others
+/// stand for election. [`Causes::judge_dropped`] then demands a faulty disk.
+fn withdraws(end: &ReportedEnd, leader: Option<BrokerId>) -> bool {
+    leader.is_some() || (end.damaged && end.log_end == 0)
+}
+
 /// Returns the members that are dropped while the ISR does not meet the rule.
 fn eligible(
     at: TopicPartition,
@@ -390,6 +395,23 @@ fn eligible(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn without_a_leader_only_a_retired_replica_withdraws() {
+        let at = TopicPartition { topic: protocol::ids::TopicId(Uuid::nil()), partition: 0 };
+        let report = |log_end, damaged| ReportedEnd {
+            at,
+            leader_epoch: LeaderEpoch(1),
+            last_epoch: None,
+            log_end,
+            log_start: 0,
+            damaged,
+        };
+        assert!(withdraws(&report(0, true), None));
+        assert!(!withdraws(&report(9, true), None), "it may have the last copy");
+        assert!(!withdraws(&report(0, false), None), "a sound log stands for election");
+        assert!(withdraws(&report(9, false), Some(BrokerId(1))));
+    }
 
     #[test]
     fn a_shorter_log_wins_only_by_an_epoch_that_a_recovery_may_have_lost() {
