@@ -38,9 +38,8 @@ impl Coordinator {
             let node = self.node()?;
             let answer = match self.vet(&node).await {
                 Ok(()) if self.cluster.routes().may_group_be_at_former_owner() => {
-                    // After a switchover, the routing soon shows a mirror.
                     self.cluster.refresh_soon();
-                    let text = "the group's cluster has not heard that another one has taken over some of its topics";
+                    let text = "the group may have followed some of its topics to another cluster";
                     return Err(ApiError::new(ErrorCode::LinkClosed, text));
                 }
                 Ok(()) => call(node.clone(), request.clone(), within).await,

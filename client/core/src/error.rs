@@ -84,9 +84,11 @@ pub enum Error {
     /// A node belongs to another cluster than the nodes before it.
     #[error("{node} belongs to cluster {found}, expected {expected}; check the bootstrap addresses")]
     OtherCluster { node: String, expected: String, found: String },
-    /// A link has put a transactional id or a group into another cluster than some of its topics.
+    /// A link has put a transactional id or a group into another cluster than some of its topics. The transaction is refused. A
+    /// member of the group goes on with its other topics, and takes these up again when the group returns. If it has subscribed to
+    /// no others, it leaves the group.
     #[error(
-        "{kind} {name} is in cluster {cluster}, but these topics are in another: {}; put them into one link with it, or give them another {kind}",
+        "{kind} {name} is in cluster {cluster}, and cannot be used with these topics of another cluster: {}; use them in a separate client, with a {kind} that is in their cluster",
         topics.join(", ")
     )]
     SpansClusters { kind: &'static str, name: String, cluster: Uuid, topics: Vec<String> },

@@ -6,7 +6,8 @@
 //! * A topic moves only along its link, and only to an owner with a higher claim. So a late answer never leads it back.
 //! * A topic that is in no link stays, even while it is deleted. In another cluster its name would stand for another topic.
 //! * The main cluster changes only when a mirror refuses the coordinator's work, the link of the transactional id has another owner,
-//!   or the last of the topics that it follows has left.
+//!   a topic of the group has followed the group's link, or the last of the topics that it follows has left.
+//! * A linked group moves in the same step as its topic, so offsets of the new owner's records are never sent to the former one.
 //! * A group or a transactional id is never sought at an owner whose turn is known to be over.
 //! * With `home.cluster`, a new name stands for a topic in no link only in that cluster, whether it answers or not.
 //! * An admin is stationary: it knows one cluster, and so do the readers and writers that share its routes.
@@ -249,9 +250,11 @@ impl Routes {
                 self.settle(&name, number);
             }
         }
-        let may_leave = was_held || self.taken_with_group().next().is_some();
-        let has_last_topic = may_leave && !self.has_followed_topics(self.main) && self.has_followed_topics(number);
-        if has_last_topic || self.has_taken_transactional_id(&theirs) {
+        let has_last_topic = was_held && !self.has_followed_topics(self.main) && self.has_followed_topics(number);
+        let owner_of_group = self.owners_elsewhere().find(|(_, has_group)| *has_group == Some(true));
+        if let Some((owner, _)) = owner_of_group {
+            self.main = owner;
+        } else if has_last_topic || self.has_taken_transactional_id(&theirs) {
             self.main = number;
         }
         Ok(number)
@@ -389,36 +392,35 @@ impl Routes {
         self.check_in_main("transactional id", id, topics)
     }
 
-    /// Refuses a group with topics of which its coordinator's cluster has no copy, so that it can neither assign nor commit them.
-    pub(crate) fn check_group(&self, group: &str) -> Result<(), Error> {
+    /// The group's topics of which its coordinator's cluster has no copy. It could only assign and commit their namesakes.
+    pub(crate) fn left_behind(&self) -> BTreeSet<String> {
         let main = &self.clusters[self.main];
+        let is_group_linked = main.links.values().any(|end| end.has_group == Some(true));
         let is_copied = |name: &str, topic: &TopicInfo| {
-            main.links.contains_key(&topic.link) || main.topic(name).is_some_and(|copy| copy.id == topic.id)
+            // A topic that was excluded from a link keeps its id in both clusters.
+            let is_excluded = |copy: &TopicInfo| is_group_linked && copy.claim.turn == 0 && topic.claim.turn == 0;
+            main.links.contains_key(&topic.link)
+                || main.topic(name).is_some_and(|copy| copy.id == topic.id && !is_excluded(copy))
         };
         let lacks_copy =
-            |name: &&str| self.is_left_to_home(name) || self.topic(name).is_some_and(|topic| !is_copied(name, topic));
-        self.check_in_main("group", group, self.group_topics.iter().map(String::as_str).filter(lacks_copy))
+            |name: &str| self.is_left_to_home(name) || self.topic(name).is_some_and(|topic| !is_copied(name, topic));
+        self.group_topics.iter().filter(|name| self.place(name) != self.main && lacks_copy(name)).cloned().collect()
     }
 
-    /// Whether the group is held by some topics in a cluster that has lost the group's link, and has not heard of it. That would
-    /// acknowledge commits which never reach the owner. It also holds until the cluster has said whether a lost link has the group.
+    /// Names the topics that are [left behind](Self::left_behind), if there are any.
+    pub(crate) fn check_group(&self, group: &str) -> Result<(), Error> {
+        self.check_in_main("group", group, self.left_behind().iter().map(String::as_str))
+    }
+
+    /// Whether the group may be in a link that another cluster owns. A former owner that is cut off would acknowledge commits which
+    /// never reach that one. The next routing settles it.
     pub(crate) fn may_group_be_at_former_owner(&self) -> bool {
-        self.taken_unnoticed().any(|(_, has_group)| has_group != Some(false))
+        self.owners_elsewhere().any(|(_, has_group)| has_group != Some(false))
     }
 
-    /// Refuses a group at a former owner of its link, and names the topics that have left.
-    pub(crate) fn check_owner(&self, group: &str) -> Result<(), Error> {
-        self.check_in_main("group", group, self.taken_with_group())
-    }
-
-    /// Those of [`Self::taken_unnoticed`] whose link is known to have the group.
-    fn taken_with_group(&self) -> impl Iterator<Item = &str> {
-        self.taken_unnoticed().filter(|(_, has_group)| *has_group == Some(true)).map(|(name, _)| name)
-    }
-
-    /// The group's topics that another cluster has taken over while the main one still claims to own them, and whether their link has
-    /// the group. Either cluster's word is enough. Release 0.3 does not say, and a group in no link must go on there, so that is a no.
-    fn taken_unnoticed(&self) -> impl Iterator<Item = (&str, Option<bool>)> {
+    /// The clusters that have taken a topic of the group from the main one, and whether its link has the group. The owner's word counts,
+    /// or else the main cluster's. Release 0.3 does not say, and a group in no link must go on there, so that is a no.
+    fn owners_elsewhere(&self) -> impl Iterator<Item = (ClusterNo, Option<bool>)> {
         let main = &self.clusters[self.main];
         self.group_topics.iter().filter_map(move |name| {
             let place = self.places.get(name).filter(|place| place.cluster != self.main)?;
@@ -427,11 +429,9 @@ impl Routes {
             let ours = main.links.get(&place.link).or_else(|| main.links.get(&copy?.link));
             let theirs = self.clusters[place.cluster].links.get(&place.link);
             let claim = ours.map(|end| end.claim).or(copy.map(|copy| copy.claim))?;
-            let has_group = match theirs.and_then(|end| end.has_group) {
-                Some(true) => Some(true),
-                _ => ours.map_or(Some(false), |end| end.has_group),
-            };
-            (claim.is_owner && claim.turn < place.claim.turn).then_some((name.as_str(), has_group))
+            let has_group = theirs.and_then(|end| end.has_group).or(ours.map_or(Some(false), |end| end.has_group));
+            let is_taken = claim.turn > 0 && place.claim.is_owner && place.claim > claim;
+            is_taken.then_some((place.cluster, has_group))
         })
     }
 

@@ -175,14 +175,14 @@ async fn a_group_member_does_not_go_back_to_a_former_owner_while_the_new_one_is_
     assert_eq!(offsets, [1]);
 }
 
-/// East, west and a member of `group` that reads `t` and east's `local`. It has followed `t` through a failover that east has not heard
-/// of. The link has the group `g`.
-async fn member_at_former_owner(group: &str) -> (Watched, Watched, Consumer) {
+/// East, west and a member of `group` that reads `t` and east's `local`. East is lost, and west has taken over the link, which has the
+/// group `g`. West has a `local` of its own.
+async fn member_after_failover(group: &str) -> (Watched, Watched, Consumer) {
     let (east, west) = linked().await;
-    east.topic("local", 1);
-    east.world.lock().local_topic = Some("local");
     for (cluster, is_mirror, peer) in [(&east, false, &west), (&west, true, &east)] {
         name_link(cluster, 1, is_mirror, peer);
+        cluster.topic("local", 1);
+        cluster.world.lock().local_topic = Some("local");
         cluster.world.lock().linked_group = Some("g");
         cluster.append("t", 0, &batch("before"));
     }
@@ -196,16 +196,17 @@ async fn member_at_former_owner(group: &str) -> (Watched, Watched, Consumer) {
     set_role(&west, 2, false);
     name_link(&west, 2, false, &east);
     west.append("t", 0, &batch("after"));
+    west.append("local", 0, &batch("of the namesake"));
     west.restart(1).await;
     east.kill(1).await;
-    assert_eq!(read(&mut consumer).await, (1, "after".to_owned()));
-    east.restart(1).await;
     (east, west, consumer)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_of_a_group_in_no_link_goes_on_committing_at_a_former_owner() {
-    let (east, west, consumer) = member_at_former_owner("unlinked").await;
+    let (east, west, mut consumer) = member_after_failover("unlinked").await;
+    assert_eq!(read(&mut consumer).await, (1, "after".to_owned()));
+    east.restart(1).await;
     let commit = async { while consumer.commit().await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(10), commit).await.expect("it commits where its group is");
     assert!(east.world.lock().coordinator.groups["unlinked"].offsets.values().any(|offset| *offset == 2));
@@ -213,12 +214,29 @@ async fn a_member_of_a_group_in_no_link_goes_on_committing_at_a_former_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_member_with_a_local_topic_commits_nothing_at_a_former_owner() {
-    let (east, _west, mut consumer) = member_at_former_owner("g").await;
-    consumer.commit().await.unwrap_err();
+async fn a_member_of_a_linked_group_goes_on_at_the_new_owner_without_its_local_topic() {
+    let (east, west, mut consumer) = member_after_failover("g").await;
+    let report = async {
+        loop {
+            match consumer.recv().await {
+                Ok(record) => assert_eq!(&*record.topic, "t"),
+                Err(error) => return error,
+            }
+        }
+    };
+    let error = tokio::time::timeout(Duration::from_secs(10), report).await.expect("in time");
+    assert!(matches!(&error, Error::SpansClusters { topics, .. } if *topics == ["local"]), "{error}");
+
+    // East has not heard of the failover, and west's group has no offset.
+    east.restart(1).await;
+    assert_eq!(read(&mut consumer).await, (0, "before".to_owned()));
+    assert_eq!(read(&mut consumer).await, (1, "after".to_owned()));
+    consumer.commit().await.unwrap();
     assert!(east.world.lock().coordinator.groups["g"].offsets.is_empty());
-    let error = tokio::time::timeout(Duration::from_secs(10), consumer.recv()).await.expect("in time").unwrap_err();
-    assert!(matches!(&error, Error::SpansClusters { topics, .. } if *topics == ["t"]), "{error}");
+    let world = west.world.lock();
+    let (group, linked) = (&world.coordinator.groups["g"], (world.topics["t"].id, 0));
+    assert_eq!(Vec::from_iter(&group.offsets), [(&linked, &2)]);
+    assert_eq!(Vec::from_iter(group.members.values().flat_map(|member| &member.held)), [&linked]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -62,7 +62,7 @@ impl State {
         if self.group.progress.begin_read(&mut self.positions) {
             self.group.request_rewind();
         }
-        if let Some(error) = self.group.take_lost_seeks() {
+        if let Some(error) = self.group.take_lost_seeks().or_else(|| self.group.take_left_behind()) {
             self.group.delivered(None);
             return (Some(Err(error)), false);
         }

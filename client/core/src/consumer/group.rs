@@ -49,6 +49,25 @@ impl Topics {
             Self::Matching(_) => &[],
         }
     }
+
+    /// Whether nothing remains to be read without these topics.
+    fn are_all_in(&self, topics: &BTreeSet<String>) -> bool {
+        matches!(self, Self::Named(names) if names.iter().all(|name| topics.contains(name)))
+    }
+
+    /// The subscription without these topics, unless it would be empty. A pattern cannot leave any out.
+    fn without(&self, left_out: &BTreeSet<String>) -> pb::WantedTopics {
+        match self {
+            Self::Named(names) => {
+                let mut names = names.clone();
+                if !self.are_all_in(left_out) {
+                    names.retain(|name| !left_out.contains(name));
+                }
+                pb::WantedTopics { names, pattern: String::new() }
+            }
+            Self::Matching(pattern) => pb::WantedTopics { names: Vec::new(), pattern: pattern.clone() },
+        }
+    }
 }
 
 impl From<&str> for Topics {
@@ -78,6 +97,8 @@ pub(super) struct GroupState {
     leaving: Arc<tokio::sync::Mutex<Option<MemberTask>>>,
     /// The error that ended the membership, until it is returned to the application.
     failure: Option<Error>,
+    /// The error that names the topics which the member goes on without, until it is returned to the application.
+    left_behind: Option<Error>,
     /// The partitions that were given up with an uncommitted seek, each with the cause, until the application is told.
     lost_seeks: BTreeMap<Key, String>,
 }
@@ -105,6 +126,11 @@ impl GroupState {
     /// Takes the error that ended the membership, so that it is reported once.
     pub(super) fn take_failure(&mut self) -> Option<Error> {
         self.failure.take()
+    }
+
+    /// Takes the error that names the topics which the member goes on without, so that it is reported once.
+    pub(super) fn take_left_behind(&mut self) -> Option<Error> {
+        self.left_behind.take()
     }
 
     /// Takes the error that names all lost seeks, so that they are reported once.
@@ -406,8 +432,8 @@ impl Group {
         shared.cluster.edit_routes(|routes| routes.group_topics.extend(names.iter().map(|name| name.to_string())));
         let leaders = names.iter().map(|name| shared.cluster.topic(name, config.request_timeout_ms));
         let known = join_all(leaders).await;
-        if shared.cluster.routes().check_group(&self.name).is_err() {
-            // The offsets here may be those of a namesake. The next heartbeat reports it.
+        if shared.cluster.routes().left_behind().iter().any(|name| names.contains(name.as_str())) {
+            // The offsets here may be those of a namesake. The next heartbeat takes it out of the assignment.
             tokio::time::sleep_until(clock.instant(clock.now() + POLL_PAUSE_MS)).await;
             return Ok(Vec::new());
         }
@@ -438,11 +464,12 @@ impl Group {
         starting_points(parts, answer)
     }
 
-    fn heartbeat(&self, config: &ConsumerConfig, heartbeat: &Heartbeat) -> pb::HeartbeatRequest {
-        let wanted = || match &self.topics {
-            Topics::Named(names) => pb::WantedTopics { names: names.clone(), pattern: String::new() },
-            Topics::Matching(pattern) => pb::WantedTopics { names: Vec::new(), pattern: pattern.clone() },
-        };
+    fn heartbeat(
+        &self,
+        config: &ConsumerConfig,
+        heartbeat: &Heartbeat,
+        left_out: &BTreeSet<String>,
+    ) -> pb::HeartbeatRequest {
         pb::HeartbeatRequest {
             group: self.name.clone(),
             member_id: self.member_id.clone(),
@@ -450,7 +477,7 @@ impl Group {
             instance_id: self.instance_id.clone(),
             client_id: config.client.client_id.clone(),
             rebalance_timeout_ms: u32::try_from(config.max_poll_interval_ms).unwrap_or(u32::MAX),
-            topics: heartbeat.is_full.then(wanted),
+            topics: heartbeat.is_full.then(|| self.topics.without(left_out)),
             owned: by_topic(&heartbeat.owned),
             ..Default::default()
         }

@@ -232,6 +232,11 @@ impl Membership {
         error.code.next() != Next::GiveUp
     }
 
+    /// The subscription has changed. Call it between two heartbeats.
+    pub(super) fn resubscribe(&mut self, now: Millis) {
+        (self.needs_full_heartbeat, self.due) = (true, now);
+    }
+
     /// These partitions are given up, and their offsets committed.
     pub(super) fn released(&mut self, now: Millis, parts: &BTreeSet<AssignedPartition>) {
         self.owned.retain(|part| !parts.contains(part));

@@ -246,24 +246,36 @@ fn west_after_failover() -> Said {
 }
 
 #[test]
-fn a_group_that_a_local_topic_holds_at_a_former_owner_waits_until_that_has_heard() {
+fn a_linked_group_follows_a_failover_without_its_local_topic_until_it_returns() {
     let (east, west) = (east_with_local().with_group(), west_after_failover().with_group());
     for (east, west) in
         [(east.clone(), west.clone()), (east.clone().without_links(), west.clone()), (east, west.without_links())]
     {
-        let mut routes = member([east]);
-        assert!(!routes.may_group_be_at_former_owner());
-        hear(&mut routes, west.clone());
-        assert!(routes.may_group_be_at_former_owner());
-        assert!(matches!(routes.check_owner("g"), Err(Error::SpansClusters { topics, .. }) if topics == ["t"]));
+        let mut routes = member([east.clone()]);
+        assert!(routes.left_behind().is_empty());
+        // East has not heard of the failover.
+        for said in [west, east] {
+            hear(&mut routes, said);
+            assert_eq!((routes.main(), routes.may_group_be_at_former_owner()), (1, false));
+            assert!(matches!(routes.check_group("g"), Err(Error::SpansClusters { topics, .. }) if topics == ["local"]));
+        }
+        hear(&mut routes, from(EAST).topic("local", 4).owns("dr", 3, WEST).topic("t", 7).with_group());
+        assert_eq!((routes.main(), routes.left_behind().len()), (0, 0));
+    }
+}
 
-        let mut resubscribed = routes.clone();
-        resubscribed.group_topics.remove("local");
-        hear(&mut resubscribed, west);
-        assert_eq!((resubscribed.main(), resubscribed.may_group_be_at_former_owner()), (1, false));
+#[test]
+fn a_linked_group_needs_no_redirect_from_a_former_owner_that_has_heard() {
+    let mirror = from(EAST).topic("local", 4).mirrors("dr", 2, WEST).topic("t", 7).with_group();
+    assert_eq!(member([east_with_local().with_group(), mirror, west_after_failover().with_group()]).main(), 1);
+}
 
-        hear(&mut routes, from(EAST).topic("local", 4).mirrors("dr", 2, WEST).topic("t", 7).with_group());
-        assert_eq!((routes.main(), routes.may_group_be_at_former_owner()), (0, false));
+#[test]
+fn a_namesake_is_no_copy_even_if_it_has_kept_the_id_of_an_excluded_topic() {
+    for number in [4, 9] {
+        let west = from(WEST).topic("local", number).owns("dr", 2, EAST).topic("t", 7).with_group();
+        let routes = member([east_with_local().with_group(), west]);
+        assert_eq!(Vec::from_iter(routes.left_behind()), ["local"]);
     }
 }
 
@@ -271,12 +283,13 @@ fn a_group_that_a_local_topic_holds_at_a_former_owner_waits_until_that_has_heard
 fn a_group_goes_on_at_a_former_owner_unless_the_lost_link_is_known_to_have_it() {
     for answers in [
         [east_with_local(), west_after_failover()],
+        [east_with_local().with_group(), west_after_failover()],
         [east_with_local().owns("other", 1, THIRD).with_group(), west_after_failover()],
         [east_with_local().without_links(), west_after_failover().without_links()],
     ] {
         let routes = member(answers);
         assert_eq!((used_in(&routes, "t"), routes.main()), (WEST, 0));
-        assert!(!routes.may_group_be_at_former_owner() && routes.check_owner("g").is_ok());
+        assert!(!routes.may_group_be_at_former_owner() && routes.check_group("g").is_ok());
     }
 }
 
@@ -292,12 +305,11 @@ fn a_group_in_no_link_that_a_topic_holds_back_is_not_sought_at_the_peer() {
 
 #[test]
 fn what_was_said_of_one_group_does_not_count_for_the_next() {
-    let mut routes = member([east_with_local().with_group(), west_after_failover().with_group()]);
-    assert!(!routes.set_group("g") && routes.check_owner("g").is_err());
-    assert!(routes.set_group("unlinked") && routes.check_owner("unlinked").is_ok());
-    hear(&mut routes, east_with_local());
-    assert!(!routes.may_group_be_at_former_owner());
-    assert!(routes.set_group("g") && routes.may_group_be_at_former_owner(), "until east has answered");
+    let mut routes = member([east_with_local(), west_after_failover()]);
+    assert!(!routes.set_group("g") && !routes.may_group_be_at_former_owner());
+    assert!(routes.set_group("linked") && routes.may_group_be_at_former_owner(), "until a cluster has answered");
+    hear(&mut routes, west_after_failover().with_group());
+    assert_eq!((routes.main(), routes.may_group_be_at_former_owner()), (1, false));
 }
 
 #[test]

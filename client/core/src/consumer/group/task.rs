@@ -68,8 +68,10 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
         rewind_number: 0,
         commit: None,
         looked_up_in: 0,
-        at_former_owner_since: None,
+        left_out: BTreeSet::new(),
+        reported: BTreeSet::new(),
     };
+    shared.state.lock().group.left_behind = None;
     shared.state.lock().group.progress.forget_removal();
     let task = tokio::spawn(task.run());
     shared.state.lock().group.joined = Some(Joined { group, task });
@@ -128,7 +130,10 @@ struct Task {
     commit: Option<BoxFuture<'static, ()>>,
     /// The cluster in which the group was when its topics were last looked up.
     looked_up_in: ClusterNo,
-    at_former_owner_since: Option<Millis>,
+    /// The topics that were left behind in another cluster when the subscription was last sent.
+    left_out: BTreeSet<String>,
+    /// Those that are left behind, and that the application has been told of.
+    reported: BTreeSet<String>,
 }
 
 impl Task {
@@ -192,7 +197,10 @@ impl Task {
         let (shared, group) = (self.shared.clone(), self.group.clone());
         match action {
             Action::Heartbeat(heartbeat) => {
-                let request = group.heartbeat(&shared.config, &heartbeat);
+                if heartbeat.is_full {
+                    self.left_out = shared.cluster.routes().left_behind();
+                }
+                let request = group.heartbeat(&shared.config, &heartbeat, &self.left_out);
                 let ask =
                     async move { HeartbeatResponse::read(group.coordinator.ask(&request, Node::heartbeat).await?) };
                 self.heartbeat = Some(Box::pin(ask));
@@ -322,8 +330,9 @@ impl Task {
         }
     }
 
-    /// Fails if a link has taken the group away from some of its topics. Its coordinator would leave them out without a word.
-    fn check_clusters(&mut self) -> Result<(), Error> {
+    /// The topics that a link has taken the group away from. Tells the application of new ones, since the coordinator would leave them
+    /// out without a word. Fails if the member has no others.
+    fn check_clusters(&mut self) -> Result<BTreeSet<String>, Error> {
         let routes = self.shared.cluster.routes();
         if std::mem::replace(&mut self.looked_up_in, routes.main()) != routes.main() {
             // The next check then also covers the topics that this member was never assigned.
@@ -333,26 +342,38 @@ impl Task {
                 join_all(group.topics.names().iter().map(|name| cluster.topic(name, within_ms))).await;
             });
         }
-        routes.check_group(&self.group.name)
-    }
-
-    /// Fails once the group has waited for `request.timeout.ms` at a former owner, where it can neither commit nor get partitions.
-    fn check_owner(&mut self, now: Millis) -> Result<(), Error> {
-        let checked = self.shared.cluster.routes().check_owner(&self.group.name);
-        let since = self.at_former_owner_since.unwrap_or(now);
-        self.at_former_owner_since = checked.is_err().then_some(since);
-        if now - since < self.shared.config.client.request_timeout_ms { Ok(()) } else { checked }
+        let left_behind = routes.left_behind();
+        let is_known = left_behind.is_subset(&self.reported);
+        self.reported.clone_from(&left_behind);
+        if !is_known && let Err(error) = routes.check_group(&self.group.name) {
+            if self.group.topics.are_all_in(&left_behind) {
+                return Err(error);
+            }
+            tracing::warn!(target: LOG_TARGET, group = %self.group.name, %error, "a member goes on without some of its topics");
+            let mut state = self.shared.state.lock();
+            state.group.left_behind = Some(error);
+            let waker = state.waker.take();
+            drop(state);
+            waker.into_iter().for_each(Waker::wake);
+        }
+        Ok(left_behind)
     }
 
     /// Fails if the membership cannot continue.
     fn on_heartbeat_response(&mut self, response: Result<HeartbeatResponse, ApiError>) -> Result<(), Error> {
         let now = self.shared.cluster.clock().now();
-        self.check_owner(now)?;
         let error = match response {
-            Ok(HeartbeatResponse { epoch, interval_ms, assignment }) => {
-                self.check_clusters()?;
+            Ok(HeartbeatResponse { epoch, interval_ms, mut assignment }) => {
+                let left_behind = self.check_clusters()?;
+                if let Some(parts) = &mut assignment {
+                    // Those are partitions of namesakes.
+                    parts.retain(|part| !left_behind.contains(&*part.key.topic));
+                }
                 self.group.epoch.store(epoch, Ordering::Release);
                 self.membership.answered(now, epoch, interval_ms, assignment);
+                if left_behind != self.left_out {
+                    self.membership.resubscribe(now);
+                }
                 if let Some((accepted, _)) = self.joining.take() {
                     accepted.send(Ok(())).ok();
                 }
