@@ -25,7 +25,7 @@ use crate::catalog::findings::ACCESS_WIDER;
 use crate::catalog::suspension;
 use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, topics_of};
 use crate::effects::Now;
-use crate::limits::{PROBLEM_AFTER_MS, RPO_PROBLEM_MS};
+use crate::limits::{FINDINGS_LISTED_MAX, PROBLEM_AFTER_MS, RPO_PROBLEM_MS};
 use crate::state_topics;
 use crate::state_topics::Concern;
 
@@ -164,6 +164,7 @@ pub(super) fn problems(
     if has_peer {
         of_peer(shared, &mut list, now);
         of_lag(shared, role, faults, &mut list, image, now);
+        of_unlinked_topics(&mut list, image);
     }
     of_state(shared, role, &mut list, image, now);
     if let Some(mirror) = role.mirror().filter(|_| link.state.copies()) {
@@ -207,6 +208,27 @@ pub(super) fn problems(
         list.add("link-change-refused", false, format!("a change that the link needs has failed: {why}"), cure);
     }
     list.problems
+}
+
+/// A topic joins an owner's link in the batch that creates it, opens it or selects it, so one that is outside stays there. It is not taken
+/// in unasked: it may be a former mirror's own topic, whose records were never meant for the other cluster.
+fn of_unlinked_topics(list: &mut List, image: &MetadataImage) {
+    // The image may be newer than the list's record.
+    let Some(link) = image.links.get(list.link.id).filter(|link| link.state.owns()) else { return };
+    let open = image.topics.iter().filter(|topic| topic.is_live() && !image.backup.is_restoring(topic.id));
+    let unlinked = open.filter(|topic| image.links.of_topic(topic.id).is_none());
+    let mut names: Vec<_> =
+        unlinked.map(|topic| topic.name.as_str()).filter(|name| link.terms.selects_topic(name)).collect();
+    if names.is_empty() {
+        return;
+    }
+    names.sort_unstable();
+    let more = names.len().saturating_sub(FINDINGS_LISTED_MAX);
+    names.truncate(FINDINGS_LISTED_MAX);
+    let names = first_of(&names.join(", "), 1 + more);
+    let message = format!("these topics match its patterns but are not copied, and no RPO holds for them: {names}");
+    let cure = "add them to the list of `seawall link alter {} --exclude-topics` here; to have them copied, then take them off it again";
+    list.add("link-topic-unlinked", false, message, cure);
 }
 
 /// Of the wider rights that a guarded link has found, only the accepted ones are in force.

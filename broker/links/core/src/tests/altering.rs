@@ -2,8 +2,10 @@
 //! mix up producers.
 
 use protocol::error::ErrorCode;
+use protocol::ids::LeaderEpoch;
+use protocol::metadata::backup::Restore;
 use protocol::metadata::links::Terms;
-use protocol::metadata::record::{ConfigResource, Fact, LinkRemoved};
+use protocol::metadata::record::{ConfigResource, Fact, LinkRemoved, RestoreEnded, RestoredLog, TopicRestoring};
 use protocol::rpc::pb::admin::v1::LinkTerms;
 use protocol::rpc::pb::link::v1::InspectRequest;
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, CreateLinkRequest, PatternList, SwitchKind};
@@ -192,4 +194,39 @@ fn a_move_does_not_go_on_to_a_cluster_with_the_producer_ids_of_a_former_peer() {
     let request = CreateLinkRequest { name, terms, ..CreateLinkRequest::default() };
     let refusal = inspect::judge(&third.image, &request, &inspected).expect_err("their ids would meet");
     assert!(refusal.message.contains("--allow-same-producer-ids"), "{refusal}");
+}
+
+#[test]
+fn an_owner_names_the_topics_that_its_link_selects_and_lacks_until_they_are_excluded_or_have_joined() {
+    let mut world = World::linked(&terms());
+    // Without `TopicLinked`, as a restore of release 0.3 leaves them if the link switches meanwhile.
+    world.sites[0].cluster.create(id(2), "shop.stock");
+    world.sites[0].cluster.create(id(3), "shop.cards");
+    world.run(3_000);
+    assert_eq!(world.problems(0), ["link-topic-unlinked"]);
+    assert!(world.describe(0).problems[0].message.ends_with(": shop.cards, shop.stock"));
+    for excluded in [&["shop.cards", "shop.stock"][..], &["shop.cards"][..]] {
+        world.alter(0, AlterLinkRequest { excluded_topics: list(excluded), ..Default::default() }).unwrap();
+        world.run(8_000);
+        world.assert_healthy();
+    }
+    assert_eq!([2, 3].map(|number| world.sites[1].cluster.image.topics.get(id(number)).is_some()), [true, false]);
+}
+
+#[test]
+fn a_topic_that_is_unselected_deleted_or_being_restored_is_not_reported_as_unlinked() {
+    let mut world = World::linked(&terms());
+    let (restore, owner) = (Restore { topic_count: 1, ..Restore::default() }, &mut world.sites[0].cluster);
+    let ended = RestoreEnded { id: restore.id, is_cancelled: false, skipped_records: 0, at_ms: 0 };
+    owner.create(id(2), "wages");
+    owner.create(id(3), "shop.old");
+    owner.delete(id(3));
+    owner.apply(Fact::RestoreBegan(restore));
+    owner.create(id(4), "shop.stock");
+    let partitions = vec![RestoredLog { start: 0, own_from: LeaderEpoch(1 << 20) }];
+    owner.apply(Fact::TopicRestoring(TopicRestoring { topic: id(4), source: id(9), partitions }));
+    let is_reported = |world: &mut World| world.problems(0).iter().any(|kind| kind == "link-topic-unlinked");
+    assert!(!is_reported(&mut world));
+    world.sites[0].cluster.apply(Fact::RestoreEnded(ended));
+    assert!(!is_reported(&mut world));
 }
