@@ -56,6 +56,10 @@ pub const SILENCE_MS: u64 = 3 * ROUND_MS;
 pub const OWNER_PATIENCE_MS: u64 = 8_000;
 /// Time for which a failure has to last before it is reported, ms: elections and restarts of coordinators take less.
 pub const PROBLEM_AFTER_MS: u64 = 5_000;
+/// Time without an answer after which a mirror reports its source, ms. The next call leaves within [`ROUND_MS`] and can be held for
+/// [`CUT_PATIENCE_MS`], which leaves a second for the network.
+pub const UNANSWERED_MS: u64 = 6_000;
+const _: () = assert!(UNANSWERED_MS > ROUND_MS + CUT_PATIENCE_MS);
 /// Time after which a failed command that nobody has given again is forgotten, ms: several rounds and surveys.
 pub const UNNEEDED_AFTER_MS: u64 = 2 * SILENCE_MS;
 /// RPO above which a link has a problem, ms: ten times that of a healthy one.

@@ -1,7 +1,7 @@
 //! Calls the other cluster, and passes its answers on.
 //!
-//! One call is under way at a time, but news replaces it, so nothing waits for a peer that hangs. The answer to a replaced call is
-//! ignored.
+//! One call is under way at a time, but news replaces it, so nothing waits for a peer that hangs. The answer to a replaced call
+//! shows only that the peer can be reached.
 
 use bytes::Bytes;
 use protocol::error::ApiError;
@@ -105,7 +105,13 @@ impl Caller {
         result: Result<PeerResponse, ApiError>,
     ) {
         let (link, now) = (cx.link, cx.now);
-        let Some(call) = self.call.take_if(|call| call.job == job) else { return };
+        let Some(call) = self.call.take_if(|call| call.job == job) else {
+            // An owner answers a held call when the next one arrives, and may hold that for as long again.
+            if synced(cx.image, link, result).is_ok() {
+                shared.peer.reached_at = Some(now.mono);
+            }
+            return;
+        };
         let is_new = is_new(cx, shared);
         let Synced { from, theirs, mut response } = match synced(cx.image, link, result) {
             Ok(synced) => synced,

@@ -25,7 +25,7 @@ use crate::catalog::findings::ACCESS_WIDER;
 use crate::catalog::suspension;
 use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, topics_of};
 use crate::effects::Now;
-use crate::limits::{FINDINGS_LISTED_MAX, PROBLEM_AFTER_MS, RPO_PROBLEM_MS};
+use crate::limits::{FINDINGS_LISTED_MAX, PROBLEM_AFTER_MS, RPO_PROBLEM_MS, UNANSWERED_MS};
 use crate::state_topics;
 use crate::state_topics::Concern;
 
@@ -260,10 +260,11 @@ fn of_access(shared: &Shared, list: &mut List, image: &MetadataImage, now: Now) 
 fn of_peer(shared: &Shared, list: &mut List, now: Now) {
     let (link, silent_ms) = (list.link, now.mono.saturating_sub(shared.peer.reached_at.unwrap_or(shared.began)));
     let is_needed = link.state.copies() || link.is_mirrored;
+    let patience_ms = if link.state.copies() { UNANSWERED_MS } else { PROBLEM_AFTER_MS };
     if let Some(error) = shared.peer.error.as_ref().filter(|error| is_refusal(error)) {
         let cure = format!("check `peer.{}.*` on the brokers here, and the link's user and its ACLs there", link.peer);
         list.add("link-refused", is_needed, format!("peer {} cannot be used: {}", link.peer, error.message), &cure);
-    } else if silent_ms >= PROBLEM_AFTER_MS {
+    } else if silent_ms >= patience_ms {
         let why = shared.peer.error.as_ref().map_or(String::new(), |error| format!(": {}", error.message));
         let cure = match link.state.copies() {
             true => "check the network and the other cluster; if that is lost, `seawall link failover {}`",

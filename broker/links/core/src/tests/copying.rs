@@ -208,12 +208,29 @@ fn terms_follow_from_either_side_and_on_a_tie_the_owner_wins() {
 }
 
 #[test]
+fn an_owner_whose_cuts_hang_is_not_called_unreachable() {
+    for replaces_call in [false, true] {
+        let mut world = World::linked(&terms());
+        world.cuts_hang = true;
+        world.run(3_500);
+        if replaces_call {
+            world.alter(1, AlterLinkRequest { throttle: Some(1 << 20), ..Default::default() }).unwrap();
+        }
+        for _ in 0..1_000 {
+            world.run(10);
+            assert!(!has(&mut world, 1, "link-unreachable"), "at {}", world.now);
+        }
+        assert!(has(&mut world, 1, "link-rpo"));
+    }
+}
+
+#[test]
 fn a_link_that_does_not_copy_says_so_within_seconds() {
     let mut world = World::linked(&Terms { max_lag_ms: Some(20_000), ..terms() });
     world.is_disconnected = true;
-    world.run(6_000);
+    world.run(6_500);
     assert!((0..2).all(|site| has(&mut world, site, "link-unreachable")));
-    world.run(6_000);
+    world.run(5_500);
     assert!((0..2).all(|site| has(&mut world, site, "link-throttling") && has(&mut world, site, "link-rpo")));
     world.run(9_000);
     assert!(!world.takes_writes(0) && (0..2).all(|site| has(&mut world, site, "link-bound-reached")));

@@ -11,7 +11,7 @@ use protocol::rpc::pb::links::v1::{
     AlterLinkRequest, AlterLinkResponse, CoordinatorRequest, CopyState, CreateLinkRequest,
 };
 use protocol::rpc::pb::links::v1::{DescribeLinksRequest, LinkDescription, PartitionSurvey, PeerSync};
-use protocol::rpc::pb::links::v1::{SwitchKind, SwitchLinkRequest, SwitchReport};
+use protocol::rpc::pb::links::v1::{SwitchKind, SwitchLinkRequest, SwitchReport, broker_request};
 use protocol::rpc::pb::links::v1::{coordinator_request::Request, coordinator_response::Response};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,6 +67,8 @@ pub(super) struct World {
     pub(super) refuses_calls: bool,
     /// The calls of site 1 fail in this way, while those of site 0 arrive.
     pub(super) mirror_call_error: Option<ErrorCode>,
+    /// Brokers do not answer the steps of a cut.
+    pub(super) cuts_hang: bool,
     pub(super) is_kafka: bool,
     /// What Kafka's catalog has in the fields of these names.
     pub(super) groups_unchecked: &'static str,
@@ -117,6 +119,7 @@ impl World {
             is_disconnected: false,
             refuses_calls: false,
             mirror_call_error: None,
+            cuts_hang: false,
             is_kafka: false,
             groups_unchecked: "",
             switchover_refusal: "",
@@ -314,6 +317,11 @@ impl World {
             Job::AskPeer { id, request, .. } => return self.ask_peer(giver, id, request),
             // Brokers and the controller refuse a former coordinator.
             _ if site.epoch != giver.1 => return,
+            Job::AskBroker { request, .. }
+                if self.cuts_hang && matches!(request.request, Some(broker_request::Request::Cut(_))) =>
+            {
+                return;
+            }
             Job::AskBroker { id, request, .. } => Done::Broker(id, site.handle_broker_request(request, now)),
             Job::Command { id, request } => Done::Command(id, site.command(request)),
             Job::FindPeer { id, .. } => Done::PeerFound(id, Some("other".to_owned())),
