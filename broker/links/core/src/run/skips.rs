@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use super::reports::is_shown;
 use super::shared::Shared;
-use super::tombstones::delays_recopy;
+use super::tombstones::{DELETED_KEYS_0_3, delays_recopy};
 use crate::context::{Cx, name_of, numbered, topics_of};
 use crate::pending::Pending;
 use crate::store::Kind;
@@ -147,8 +147,8 @@ fn report_topic(cx: &Cx, shared: &mut Shared, topic: TopicId, skips: &[Skip]) {
     let wastes_copy =
         cx.link.state != LinkState::Resyncing && logs.any(|log| log.end.high_watermark > log.end.log_start);
     let allows_recopy = !(warns || wastes_copy || last.is_some_and(|loss| delays_recopy(cx, loss)));
-    let keys = if warns { ", and the topic may have keys that were deleted" } else { "" };
-    shared.note_loss(cx, topic, in_words(cx, topic, new) + keys, warns);
+    let keys = if warns { format!(", and the topic {DELETED_KEYS_0_3}") } else { String::new() };
+    shared.note_loss(cx, topic, in_words(cx, topic, new) + &keys, warns);
     let loss = shared.memo.losses.last_mut().expect("a loss was just noted");
     (loss.skipped, loss.allows_recopy) = (Some(new), allows_recopy);
 }

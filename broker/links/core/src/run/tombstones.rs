@@ -30,10 +30,11 @@ use crate::limits::{CHECKED_PREFIXES_MAX, OUTCOMES_MAX, RECOPY_LAG_MS_MIN, RECOP
 use crate::pending::Pending;
 use crate::stored::{CatchUp, Checked, Loss, Prefix, Recopy, StoredCut, Watched};
 
-/// Joins a report to the one that it replaces.
+/// Release 0.3's words between a report and the one that it replaces. Stored reports are split at them, so they must not change.
 const BEFORE: &str = "; before that, ";
-/// Every warning of deleted keys has these words, also in release 0.3. They are stored, so they must not change.
-const DELETED_KEYS: &str = "may have keys that were deleted";
+/// Release 0.3's words in a warning of deleted keys, which are all that it stores of one. They must not change, and every stored warning
+/// must have them, because that release may rewrite the memo during an upgrade.
+pub(super) const DELETED_KEYS_0_3: &str = "may have keys that were deleted";
 /// Begins such a warning once a switch has ended it. It is stored, too.
 const SWITCHED: &str = "before a switch: ";
 
@@ -424,7 +425,7 @@ fn source_holds_back(shared: &Shared) -> bool {
 /// Release 0.3 stores only the words of a warning, and keeps only those when it writes the memo again.
 pub(super) fn restore_warning(loss: &mut Loss) {
     let latest = loss.message.split(BEFORE).next().unwrap_or_default();
-    loss.warns_of_deleted_keys |= latest.contains(DELETED_KEYS) && !latest.starts_with(SWITCHED);
+    loss.warns_of_deleted_keys |= latest.contains(DELETED_KEYS_0_3) && !latest.starts_with(SWITCHED);
 }
 
 /// Ends a warning so that [`restore_warning`] does not bring it back.
@@ -516,7 +517,7 @@ fn copy_anew_or_warn(
     // A source that holds back forgets no more. Its new leader had compacted further than the old one, so the next copy can succeed.
     let skips_pause = source_holds_back(shared) && recent.is_none_or(|loss| !loss.warns_of_deleted_keys);
     if is_futile || (is_repeated && !skips_pause) {
-        let warning = format!("the compacted topic {name} {DELETED_KEYS}: {why}");
+        let warning = format!("the compacted topic {name} {DELETED_KEYS_0_3}: {why}");
         let message = match recent {
             Some(loss) if loss.warns_of_deleted_keys => return,
             // The report about a log that is set aside must stay.
@@ -593,5 +594,29 @@ pub(super) fn note_catch_ups(cx: &mut Cx, shared: &mut Shared, next: &StoredCut)
     if catch_ups != memo.catch_ups {
         memo.catch_ups = catch_ups;
         shared.save_memo(cx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Loss, restore_warning};
+
+    /// These texts are stored in clusters, so they must not follow a change of the code.
+    #[test]
+    fn the_warnings_of_release_0_3_are_recognised_by_their_words() {
+        let why = "its source keeps tombstones only for 16 s, and some may have been missed";
+        let warning = format!("the compacted topic orders may have keys that were deleted: {why}");
+        let copied = format!("the compacted topic orders is copied anew: {why}");
+        for (message, warns) in [
+            (format!("{warning}; before that, {copied}"), true),
+            (format!("{copied}; before that, {warning}"), false),
+            (format!("before a switch: {warning}"), false),
+            (warning, true),
+            (copied, false),
+        ] {
+            let mut loss = Loss { message, ..Loss::default() };
+            restore_warning(&mut loss);
+            assert_eq!(loss.warns_of_deleted_keys, warns, "{}", loss.message);
+        }
     }
 }
