@@ -111,7 +111,7 @@ pub const PRODUCER_PREFIX_MAX: u16 = 2_047;
 /// The highest prefix that is derived from a cluster's id. It leaves room for moving away from peers, and for 100 million broker epochs.
 pub const DERIVED_PREFIX_MAX: u16 = 1_920;
 
-/// Prefixes of producer ids that a cluster remembers from its links: eight for each link that it can have. Every exchange names them all.
+/// Prefixes of producer ids that a cluster remembers from links and restores: eight for each link that it can have. Every exchange names them all.
 pub const KNOWN_PREFIXES_MAX: usize = 256;
 
 /// The most by which a prefix rises to differ from a peer's. If both clusters move, they are apart after three tries in four.

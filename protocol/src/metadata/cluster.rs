@@ -33,7 +33,7 @@ pub struct ClusterImage {
     /// The prefix of producer ids that replaces the one derived from the cluster's id. See [`Self::producer_prefix`].
     #[cfg_attr(feature = "testing", serde(skip))]
     pub chosen_prefix: Option<u16>,
-    /// The prefixes that the peers of links have named. They outlast the links, as the producers with those ids do.
+    /// The prefixes that links and restores have brought. They outlast those, as the producers with such ids do.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub known_prefixes: Vec<KnownPrefix>,
     /// The recovered incarnations that this one descends from, oldest first. Recoveries below `metadata.version` 9 add none.

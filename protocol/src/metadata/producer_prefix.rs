@@ -3,15 +3,20 @@
 //! An id is `((prefix << 20) + broker epoch) << 32`, plus a counter of 32 bits. Below [`Feature::ClusterLinks`] the prefix is 0. The
 //! broker epoch is added, and never cut to 20 bits: recoveries make it jump, and it then carries into the prefix. Prefix and epoch only
 //! rise, so no process gets the ids of an earlier one.
+//!
+//! A leader cannot tell two running producers with one id apart, and an id can be held long before it occurs in any batch. So clusters
+//! compare the prefixes that they have had or heard of, and do not look at their logs.
 
 use super::batch::chain;
 use super::cluster::ClusterImage;
 use super::features::Feature;
 use super::legality::{Verdict, ensure};
 use super::record::KnownPrefix;
+use crate::cluster_id::kafka_form;
 use crate::ids::BrokerEpoch;
 use crate::limits::{DERIVED_PREFIX_MAX, KNOWN_PREFIXES_MAX, PREFIX_STEP_MAX, PRODUCER_PREFIX_MAX};
 use std::collections::BTreeSet;
+use std::iter::successors;
 
 /// The bits between the prefix and the counter.
 const EPOCH_BITS: u32 = 20;
@@ -40,11 +45,43 @@ impl ClusterImage {
         self.chosen_prefix.unwrap_or_else(|| self.derived(0, DERIVED_PREFIX_MAX))
     }
 
-    /// The prefix to choose if a peer has the same. The step depends on the cluster, so that two which both move end up apart. None: there
-    /// is no higher one.
+    /// The prefixes that this cluster goes through, from `first` on. The steps depend on the cluster, so that two which both move end up
+    /// apart.
+    fn row_from(&self, first: u16) -> impl Iterator<Item = u16> {
+        successors(Some(first), |prefix| prefix.checked_add(self.derived((*prefix).into(), PREFIX_STEP_MAX)))
+    }
+
+    /// The prefix to choose if a peer has the same. It skips those that are known to be in use. None: there is no higher one.
     pub fn next_prefix(&self) -> Option<u16> {
-        let step = self.derived(self.base_prefix().into(), PREFIX_STEP_MAX);
-        (self.producer_prefix() + step <= PRODUCER_PREFIX_MAX).then(|| self.base_prefix() + step)
+        let carried = self.producer_prefix() - self.base_prefix();
+        let mut higher =
+            self.row_from(self.base_prefix()).skip(1).take_while(|base| base + carried <= PRODUCER_PREFIX_MAX);
+        higher.find(|base| self.known_prefixes.iter().all(|known| known.prefix != base + carried))
+    }
+
+    /// The prefixes that producers here may have besides the present one: those that the cluster has learned, and those that it has
+    /// passed. The latter follow from its id, so it knows them whichever release it ran then.
+    pub fn other_prefixes(&self) -> BTreeSet<KnownPrefix> {
+        let passed =
+            self.row_from(self.derived(0, DERIVED_PREFIX_MAX)).take_while(|prefix| *prefix < self.base_prefix());
+        passed.map(|prefix| self.own(prefix)).chain(self.known_prefixes.iter().cloned()).collect()
+    }
+
+    /// Two clusters with one prefix, whose producers would meet if those with the prefixes `theirs` came here. Two that both sides know
+    /// have met before.
+    pub fn clash_with(&self, theirs: &[KnownPrefix]) -> Option<(KnownPrefix, KnownPrefix)> {
+        let mut ours = self.other_prefixes();
+        ours.insert(self.own(self.producer_prefix()));
+        let clashes = |here: &KnownPrefix, there: &KnownPrefix| {
+            here.prefix == there.prefix
+                && here.cluster != there.cluster
+                && !(theirs.contains(here) && ours.contains(there))
+        };
+        ours.iter().find_map(|here| Some((here.clone(), theirs.iter().find(|there| clashes(here, there))?.clone())))
+    }
+
+    fn own(&self, prefix: u16) -> KnownPrefix {
+        KnownPrefix { cluster: kafka_form(self.cluster_id), prefix }
     }
 
     /// Those of `named` that this cluster has yet to remember, and has room for.
@@ -128,6 +165,14 @@ mod tests {
             image.known_prefixes.push(new);
         }
         assert_eq!((image.known_prefixes.len(), image.prefixes_to_learn(named()).len()), (KNOWN_PREFIXES_MAX, 0));
+    }
+
+    #[test]
+    fn a_cluster_does_not_move_to_a_prefix_that_it_knows_to_be_in_use() {
+        let mut image = cluster(1, METADATA_VERSION_MAX);
+        let taken = image.next_prefix().expect("there is a higher one");
+        image.known_prefixes.push(KnownPrefix { cluster: "a".to_owned(), prefix: taken });
+        assert!(image.next_prefix() > Some(taken));
     }
 
     #[test]

@@ -113,7 +113,7 @@ pub enum Fact {
     RestoreMirrored(RestoreMirrored),
     /// A mirror shows its clients later leader epochs of the source. Its leaders go on in their own.
     EpochsShown(EpochsShown),
-    /// The peer of a link has named a prefix of producer ids.
+    /// The peer of a link, or a restored backup, has named a prefix of producer ids.
     PrefixLearned(KnownPrefix),
 }
 

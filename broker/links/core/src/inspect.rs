@@ -9,7 +9,7 @@ use crate::limits::{FINDINGS_LISTED_MAX, MIRROR_PARTITIONS_MAX, PEER_GAPS_MAX};
 use crate::prefixes;
 use crate::state_topics::{self, Concern};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::limits::{LINKS_MAX, PEER_CLUSTER_BYTES_MAX};
+use protocol::limits::{KNOWN_PREFIXES_MAX, LINKS_MAX, PEER_CLUSTER_BYTES_MAX};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, PeerKind, Terms};
@@ -25,7 +25,7 @@ pub fn identity(image: &MetadataImage) -> Identity {
         cluster_id: catalog::cluster_id(image),
         is_kafka: false,
         producer_prefix: image.cluster.producer_prefix().into(),
-        known_prefixes: image.cluster.known_prefixes.iter().map(Into::into).collect(),
+        known_prefixes: image.cluster.other_prefixes().iter().map(Into::into).collect(),
     }
 }
 
@@ -189,13 +189,23 @@ fn of_peer(image: &MetadataImage, terms: &Terms, peer: &Identity, allows_same_id
             "Apache Kafka cannot be made to stop its producers, so the bound could not be enforced. Leave it out";
         return terms.max_lag_ms.map(|_| blocking("max-lag", "--max-lag", message.to_owned()));
     }
-    let (ours, theirs) = prefixes::clash(image, peer)?;
-    let subject = format!("prefix {}", ours.prefix);
-    let message = format!(
-        "the link can bring together producers of the clusters {} and {}, which have both given out ids with this prefix. Before they use its topics, restart the producers of one, with new transactional ids",
-        ours.cluster,
-        shown(&theirs.cluster)
-    );
+    let (subject, message) = match prefixes::clash(image, peer) {
+        Some((ours, theirs)) => (
+            format!("prefix {}", ours.prefix),
+            format!(
+                "the link can bring together producers of the clusters {} and {}, which may both have given out ids with this prefix. Before they use its topics, restart the producers of one, with new transactional ids",
+                shown(&ours.cluster),
+                shown(&theirs.cluster)
+            ),
+        ),
+        None if prefixes::may_be_incomplete(image, peer) => (
+            "prefixes".to_owned(),
+            format!(
+                "one of the clusters knows {KNOWN_PREFIXES_MAX} prefixes of producer ids and ignores further ones, so producers of both may have the same id. Before they use the link's topics, restart them with new transactional ids"
+            ),
+        ),
+        None => return None,
+    };
     // Brokers give ids out without storing anything, and a producer can have one before there is any topic.
     if !allows_same_ids {
         let cost = "or their records can pass for retries and be lost. Accept that with --allow-same-producer-ids";
@@ -331,6 +341,17 @@ mod tests {
         assert!(refusal.message.contains("--allow-same-producer-ids"), "{refusal}");
         let accepting = CreateLinkRequest { allow_same_producer_ids: true, ..request("new", false) };
         judge(&mirror.image, &accepting, &inspected).expect("it is accepted");
+    }
+
+    #[test]
+    fn a_cluster_that_has_no_room_for_more_prefixes_is_not_linked_unless_that_is_accepted() {
+        use protocol::metadata::record::KnownPrefix;
+        for full in [0, 1] {
+            let mut clusters = [source(), Cluster::new(2)];
+            let known = (1..).map(|prefix| KnownPrefix { cluster: "far".to_owned(), prefix });
+            clusters[full].image.cluster.known_prefixes = known.take(KNOWN_PREFIXES_MAX).collect();
+            assert_eq!(gaps(&clusters[1], &inspected(&clusters[0], "new")), [("producer-ids".to_owned(), true)]);
+        }
     }
 
     #[test]

@@ -11,8 +11,6 @@ use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{self as wire, ChangeLinkRequest};
 use protocol::rpc::pb::link::v1::Identity;
 
-use crate::inspect;
-
 /// The prefixes that the producers of a cluster may have.
 fn named_by(identity: &Identity) -> Vec<KnownPrefix> {
     let own = wire::KnownPrefix { cluster_id: identity.cluster_id.clone(), prefix: identity.producer_prefix };
@@ -20,13 +18,14 @@ fn named_by(identity: &Identity) -> Vec<KnownPrefix> {
     std::iter::once(&own).chain(known).filter_map(links::known_prefix).collect()
 }
 
-/// Two clusters with one prefix, whose producers a link to `peer` would bring together. Two that both sides know have met before.
+/// Two clusters with one prefix, whose producers a link to `peer` would bring together.
 pub(crate) fn clash(image: &MetadataImage, peer: &Identity) -> Option<(KnownPrefix, KnownPrefix)> {
-    let (ours, theirs) = (named_by(&inspect::identity(image)), named_by(peer));
-    let clashes = |here: &KnownPrefix, there: &KnownPrefix| {
-        here.prefix == there.prefix && here.cluster != there.cluster && !(theirs.contains(here) && ours.contains(there))
-    };
-    ours.iter().find_map(|here| Some((here.clone(), theirs.iter().find(|there| clashes(here, there))?.clone())))
+    image.cluster.clash_with(&named_by(peer))
+}
+
+/// Whether one of the clusters knows so many prefixes that it may have ignored the one that clashes.
+pub(crate) fn may_be_incomplete(image: &MetadataImage, peer: &Identity) -> bool {
+    image.cluster.other_prefixes().len().max(peer.known_prefixes.len()) >= KNOWN_PREFIXES_MAX
 }
 
 /// The command, without its link, by which this cluster remembers what `peer` names, and leaves a prefix that another one has had.
@@ -47,6 +46,7 @@ pub(crate) fn command(image: &MetadataImage, peer: &Identity) -> Option<ChangeLi
 mod tests {
     use super::*;
     use crate::catalog::testing::Cluster;
+    use crate::inspect;
 
     /// Lets two clusters hear each other until neither has anything left to do.
     fn link(one: &mut Cluster, other: &mut Cluster) {
@@ -58,6 +58,14 @@ mod tests {
 
     fn is_refused(mirror: &Cluster, source: &Cluster) -> bool {
         clash(&mirror.image, &inspect::identity(&source.image)).is_some()
+    }
+
+    #[test]
+    fn a_prefix_that_a_cluster_has_left_before_its_first_link_still_clashes() {
+        let [mut moved, mut other] = [5, 1].map(Cluster::new);
+        other.image.cluster.chosen_prefix = Some(moved.image.cluster.producer_prefix());
+        moved.image.cluster.chosen_prefix = moved.image.cluster.next_prefix();
+        assert!(is_refused(&other, &moved) && is_refused(&moved, &other));
     }
 
     #[test]

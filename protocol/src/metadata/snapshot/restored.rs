@@ -91,7 +91,7 @@ pub enum Restored {
     LossyRestored(LossyRestored),
     /// One of the latest purged topics.
     PurgeRestored(PurgedTopic),
-    /// A prefix of producer ids that the peer of a link has named.
+    /// A prefix of producer ids that the peer of a link, or a restored backup, has named.
     KnownPrefixRestored(KnownPrefix),
 }
 
