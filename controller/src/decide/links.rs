@@ -45,10 +45,7 @@ impl Decide for wire::ChangeLinkRequest {
             let limit = format!("{}, the present step of link {}", link.step, link.name);
             return Err(ApiError::bad(ErrorCode::WrongLinkState, "step", self.step, limit));
         }
-        for known in on.draft.state().cluster.prefixes_to_learn(self.prefixes.iter().filter_map(links::known_prefix)) {
-            on.draft.push(Fact::PrefixLearned(known));
-        }
-        avoid_prefix(on.draft, self.peer_prefix)?;
+        note_prefixes(on.draft, &self.prefixes, self.peer_prefix)?;
         match &self.change {
             None => {}
             Some(Change::Set(record)) => set(on.draft, id, old.as_ref(), record)?,
@@ -89,8 +86,15 @@ fn copying(link: &Link) -> Result<&Link, ApiError> {
     if link.state.copies() { Ok(link) } else { Err(wrong_state(link, "a state in which it copies from the owner")) }
 }
 
-/// Takes another prefix for producer ids if the cluster whose batches this one gets has the same.
-pub(super) fn avoid_prefix(draft: &mut Draft<MetadataImage>, of_peer: u32) -> Result<(), ApiError> {
+/// Remembers the prefixes of producer ids that a peer or a backup has `named`, and takes another one if `of_peer` is this cluster's.
+pub(super) fn note_prefixes(
+    draft: &mut Draft<MetadataImage>,
+    named: &[wire::KnownPrefix],
+    of_peer: u32,
+) -> Result<(), ApiError> {
+    for known in draft.state().cluster.prefixes_to_learn(named.iter().filter_map(links::known_prefix)) {
+        draft.push(Fact::PrefixLearned(known));
+    }
     let cluster = &draft.state().cluster;
     if of_peer != u32::from(cluster.producer_prefix()) {
         return Ok(());

@@ -169,6 +169,7 @@ impl Stored for pb::Catalog {
         (6, item::<admin::Credential>(&[])),
         (7, item::<admin::Quota>(&[])),
         (8, item::<String>(&[])),
+        (9, item::<admin::KnownPrefix>(&[])),
     ];
 
     fn check(&self) -> Result<(), String> {

@@ -12,6 +12,7 @@ mod draft;
 mod except;
 mod fitting;
 mod groups;
+mod prefixes;
 mod readers;
 mod report;
 mod request;

@@ -7,7 +7,7 @@ use super::wrong_state;
 use crate::decide::Deciding;
 use crate::decide::command::Execute;
 use crate::decide::limits::CLUSTER_PARTITIONS_MAX;
-use crate::decide::links::{avoid_prefix, guards};
+use crate::decide::links::{guards, note_prefixes};
 use crate::decide::resources::topics;
 use crate::decide::survival::goals;
 use protocol::error::{ApiError, ErrorCode};
@@ -31,7 +31,7 @@ pub(super) fn begin(on: &mut Deciding<'_>, request: &wire::BeginRestore) -> Resu
         let began_ms = restore.began_ms.min(on.request.at_ms);
         on.draft.push(Fact::RestoreBegan(Restore { began_ms, ..restore.clone() }));
     }
-    avoid_prefix(on.draft, request.producer_prefix)?;
+    note_prefixes(on.draft, &request.prefixes, request.producer_prefix)?;
     request.topics.iter().try_for_each(|topic| add_topic(on, &restore, topic))
 }
 

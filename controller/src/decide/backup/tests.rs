@@ -55,6 +55,7 @@ fn restoring(id: u128, is_whole: bool, topic_count: u32, name: &str) -> wire::Ch
         restore: Some((&restore).into()),
         topics: vec![topic],
         producer_prefix: 0,
+        prefixes: Vec::new(),
     }))
 }
 
@@ -509,4 +510,14 @@ fn an_anchor_is_written_once() {
         assert!(world.image.backup.has_anchor(7));
         assert_eq!(world.image.backup.anchors.len(), 1);
     }
+}
+
+#[test]
+fn a_restore_remembers_the_prefixes_of_the_producer_ids_that_it_brings() {
+    let mut world = World::of(3);
+    let mut request = restoring(1, false, 1, "orders");
+    let Some(Change::BeginRestore(begin)) = &mut request.change else { unreachable!() };
+    begin.prefixes = vec![wire::KnownPrefix { cluster_id: "east".to_owned(), prefix: 7 }];
+    world.execute(request).expect("it begins");
+    assert_eq!(world.image.cluster.known_prefixes.iter().map(|known| known.prefix).collect::<Vec<_>>(), [7]);
 }

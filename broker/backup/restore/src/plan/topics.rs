@@ -4,7 +4,6 @@
 //! them from a cluster setting that is different here.
 
 use prost::Message;
-use protocol::cluster_id::kafka_form;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{RestoreId, TopicId};
 use protocol::metadata::backup::{Restore, RestoreState};
@@ -25,7 +24,7 @@ use super::choice::Found;
 use super::draft::{Draft, UNTIL_BROKERS_JOIN};
 use super::fitting::{Values, entries, in_force, refused_key, set_on, values};
 use super::request::group_patterns;
-use super::room;
+use super::{prefixes, room};
 use crate::cluster::about;
 use crate::goal::{Extent, Goal};
 use crate::limits::{COMMAND_BYTES_PER_PARTITION, PARTITIONS_PER_COMMAND, RETENTION_WARNING_DIVISOR};
@@ -76,10 +75,16 @@ pub(super) async fn plan(
         let largest = found.names.keys().map(|id| goal.extents_of(*id).map(|one| one.bytes).max().unwrap_or(0));
         room::check(draft, &free, &shown.iter().zip(largest).collect::<Vec<_>>())?;
     }
-    let producer_prefix = if found.is_own { 0 } else { found.chosen.state.catalog().producer_prefix };
-    let begin = BeginRestore { restore: Some((&restore).into()), topics: Vec::new(), producer_prefix };
+    let brought = prefixes::brought(found, &goal);
+    prefixes::warn_of_clash(draft, &brought);
+    let begin = BeginRestore {
+        restore: Some((&restore).into()),
+        topics: Vec::new(),
+        producer_prefix: if found.is_own { 0 } else { found.chosen.state.catalog().producer_prefix },
+        prefixes: brought.iter().map(Into::into).collect(),
+    };
     let (lists, mut commands) = (divided(topics, &found.created), Vec::new());
-    for producer_prefix in prefixes_to_leave(draft, found, &goal, producer_prefix) {
+    for producer_prefix in prefixes::to_leave(draft, found, &brought) {
         commands.push(command(&BeginRestore { producer_prefix, ..begin.clone() }, Vec::new(), false));
     }
     for mut topics in lists {
@@ -108,23 +113,6 @@ fn expiring_topic(image: &MetadataImage) -> Option<(&Topic, &'static str)> {
 
 fn has_own_retention(image: &MetadataImage, topic: TopicId) -> bool {
     image.configs.get(ConfigResource::Topic(topic), RETENTION).is_some()
-}
-
-/// The prefixes of producer ids that this cluster has to pass, because the restored logs may have ids with them. The controller leaves
-/// one for each command. Uploads of release 0.3 name none, but all clusters with one id go through the same row of prefixes, up to `last`.
-fn prefixes_to_leave(draft: &Draft<'_>, found: &Found, goal: &Goal, last: u32) -> Vec<u32> {
-    let (mut cluster, mut prefixes) = (draft.image.cluster.clone(), Vec::new());
-    let is_rebuilt = found.archive.history().cluster_id == kafka_form(cluster.cluster_id);
-    let is_used =
-        |prefix: u32| prefix == last || (is_rebuilt && prefix < last) || goal.producer_prefixes.contains(&prefix);
-    while !found.is_own
-        && is_used(cluster.producer_prefix().into())
-        && let Some(next) = cluster.next_prefix()
-    {
-        prefixes.push(cluster.producer_prefix().into());
-        cluster.chosen_prefix = Some(next);
-    }
-    prefixes
 }
 
 fn record(id: RestoreId, draft: &Draft<'_>, found: &Found, request: &RestoreBackupRequest) -> Restore {

@@ -7,6 +7,7 @@ use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
 use protocol::metadata::backup::Backup;
 use protocol::metadata::record::{ConfigResource, Fact};
+use protocol::rpc::pb::admin::v1::KnownPrefix;
 use protocol::rpc::pb::archive::v1::{History, Pin, Position};
 use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
 use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
@@ -324,6 +325,29 @@ fn a_cluster_avoids_the_producer_ids_that_the_backed_up_one_had_from_others() {
     world.round();
     world.restore(&whole()).unwrap();
     assert_eq!(world.image().cluster.producer_prefix(), cluster.producer_prefix());
+}
+
+#[test]
+fn a_restored_cluster_knows_the_prefixes_of_the_backed_up_one_and_of_its_peers_and_batches() {
+    let mut world = World::new(3);
+    world.scribe.catalog.producer_prefix = 7;
+    world.scribe.catalog.known_prefixes = vec![KnownPrefix { cluster_id: "peer".to_owned(), prefix: 8 }];
+    world.scribe.row(partition(1, 1)).copy.as_mut().unwrap().producer_prefixes = vec![0, 7, 8, 9];
+    world.round();
+    assert!(!warns(&world.restore(&whole()).unwrap(), "producer ids"));
+    let known = world.image().cluster.other_prefixes();
+    let known: Vec<_> = known.iter().map(|one| (one.cluster.as_str(), one.prefix)).collect();
+    assert_eq!(known, [("cluster", 7), ("cluster", 9), ("peer", 8)]);
+}
+
+#[test]
+fn a_restore_warns_if_this_cluster_has_given_out_producer_ids_that_the_backup_may_have() {
+    let mut world = World::new(3);
+    let prefix = world.image().cluster.producer_prefix();
+    world.scribe.catalog.known_prefixes = vec![KnownPrefix { cluster_id: "peer".to_owned(), prefix: prefix.into() }];
+    world.round();
+    assert!(warns(&world.restore(&whole()).unwrap(), &format!("producer ids with prefix {prefix}")));
+    assert!(world.image().cluster.producer_prefix() > prefix);
 }
 
 #[test]

@@ -122,6 +122,10 @@ impl State {
     }
 
     fn begin(&mut self, begin: wire::BeginRestore) -> Result<(), ApiError> {
+        let named = begin.prefixes.iter().filter_map(protocol::rpc::links::known_prefix);
+        for known in self.image.cluster.prefixes_to_learn(named) {
+            self.apply(Fact::PrefixLearned(known));
+        }
         if begin.producer_prefix == u32::from(self.image.cluster.producer_prefix()) {
             let prefix = self.image.cluster.next_prefix().unwrap();
             self.apply(Fact::ProducerPrefixChosen(ProducerPrefixChosen { prefix }));

@@ -1,0 +1,60 @@
+//! The prefixes of the producer ids that a restore brings. The cluster leaves them, and remembers them for its links and backups.
+//!
+//! It never refuses a restore: ids that were given out cannot be changed, so the plan only says whose producers must be restarted.
+
+use protocol::cluster_id::kafka_form;
+use protocol::limits::KNOWN_PREFIXES_MAX;
+use protocol::metadata::record::KnownPrefix;
+use protocol::rpc::links::known_prefix;
+use protocol::rpc::pb::admin::v1 as wire;
+
+use super::choice::Found;
+use super::draft::Draft;
+use crate::goal::Goal;
+
+/// The prefixes that the producers of the backed-up cluster may have. One that occurs only in its batches counts as that cluster's own.
+pub(super) fn brought(found: &Found, goal: &Goal) -> Vec<KnownPrefix> {
+    if found.is_own {
+        return Vec::new();
+    }
+    let catalog = found.chosen.state.catalog();
+    let listed = &catalog.known_prefixes[..catalog.known_prefixes.len().min(KNOWN_PREFIXES_MAX)];
+    let unlisted = goal
+        .producer_prefixes
+        .iter()
+        .copied()
+        .filter(|prefix| *prefix != catalog.producer_prefix && listed.iter().all(|known| known.prefix != *prefix));
+    let own = std::iter::once(catalog.producer_prefix).chain(unlisted).filter_map(|prefix| {
+        known_prefix(&wire::KnownPrefix { cluster_id: found.archive.history().cluster_id.clone(), prefix })
+    });
+    own.chain(listed.iter().filter_map(known_prefix)).collect()
+}
+
+pub(super) fn warn_of_clash(draft: &mut Draft<'_>, brought: &[KnownPrefix]) {
+    let Some((ours, theirs)) = draft.image.cluster.clash_with(brought) else { return };
+    draft.report.warn(&format!(
+        "the clusters {} and {} may both have given out producer ids with prefix {}, so records can pass for retries and be lost; once \
+         the restore has begun, restart the producers that have started in the first, with new transactional ids, before they use \
+         the restored topics",
+        ours.cluster, theirs.cluster, ours.prefix
+    ));
+}
+
+/// The prefixes that this cluster has to pass, because the restored logs may have ids with them. The controller leaves one for each
+/// command. Backups of release 0.3 name only their last one, but all clusters with one id go through the same row of prefixes.
+pub(super) fn to_leave(draft: &Draft<'_>, found: &Found, brought: &[KnownPrefix]) -> Vec<u32> {
+    let (mut cluster, mut prefixes) = (draft.image.cluster.clone(), Vec::new());
+    let learned = cluster.prefixes_to_learn(brought.iter().cloned());
+    cluster.known_prefixes.extend(learned);
+    let is_rebuilt = !found.is_own && found.archive.history().cluster_id == kafka_form(cluster.cluster_id);
+    let last = found.chosen.state.catalog().producer_prefix;
+    let is_used =
+        |prefix: u16| (is_rebuilt && u32::from(prefix) < last) || brought.iter().any(|known| known.prefix == prefix);
+    while is_used(cluster.producer_prefix())
+        && let Some(next) = cluster.next_prefix()
+    {
+        prefixes.push(cluster.producer_prefix().into());
+        cluster.chosen_prefix = Some(next);
+    }
+    prefixes
+}
