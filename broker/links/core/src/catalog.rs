@@ -24,7 +24,7 @@ pub(crate) use follower::without_own_topics;
 pub use follower::{Followed, Follower};
 
 use access::quotas::Name;
-use access::{Acl, Principal};
+use access::{Acl, Effect, Principal, ResourceType};
 use prost::Message;
 use protocol::cluster_id::kafka_form;
 use protocol::ids::{LinkId, TopicPartition};
@@ -47,6 +47,13 @@ pub struct Reader<'a> {
     pub is_encrypted: bool,
     /// The user that it has logged in as. Empty if none.
     pub login: &'a str,
+}
+
+impl Reader<'_> {
+    /// Whether its catalogs must not name this user.
+    fn must_not_see(&self, image: &MetadataImage, user: &str) -> bool {
+        user == self.login || image.access.authorizer.super_users.contains(&Principal::user(user))
+    }
 }
 
 fn entry(key: &str, value: &str) -> ConfigEntry {
@@ -129,7 +136,7 @@ fn add_access(
     reader: &Reader<'_>,
 ) {
     let access = &image.access;
-    let is_hidden = |user: &str| user == reader.login || access.authorizer.super_users.contains(&Principal::user(user));
+    let is_hidden = |user: &str| reader.must_not_see(image, user);
     let is_copied = |user: &str| terms.users.matches(user) && !is_hidden(user);
     let is_open = access.authorizer.is_open && !suspended.is_open;
     let authorization = match (is_open, access.authorizer.allows_without_acl && !suspended.allows_without_acl) {
@@ -156,6 +163,29 @@ fn add_access(
         catalog.credentials_missing =
             "password hashes travel only over TLS, and the link's connection has none".to_owned();
     }
+}
+
+/// Adds the ACLs that close the topics which only the mirror's terms select: it keeps their copies for as long as it refuses `terms`.
+/// A permission on one is sent only as the closing ACL that it may also be.
+pub(crate) fn add_denials_for_mirror(
+    catalog: &mut pb::Catalog,
+    image: &MetadataImage,
+    terms: &Terms,
+    of_mirror: &Terms,
+    reader: &Reader<'_>,
+) {
+    if added_topics(terms, of_mirror).is_empty() {
+        return;
+    }
+    let any_acl_closes = catalog.authorization() == pb::Authorization::AllowsByDefault;
+    let is_about_copy =
+        |acl: &Acl| acl.pattern.resource == ResourceType::Topic && acls::narrow(of_mirror, acl).0 != acls::Fit::Outside;
+    let denial = |acl: Acl| match acl.effect == Effect::Deny && !reader.must_not_see(image, acl.principal.name()) {
+        true => Some(acl),
+        false => any_acl_closes.then(|| exposure::closing_acl(acl.pattern)),
+    };
+    let denials = image.access.authorizer.acls.iter().filter(is_about_copy).filter_map(denial);
+    catalog.acls.extend(denials.filter(|acl| !acls::concerns(terms, acl)).map(|acl| admin::Acl::from(&acl)));
 }
 
 /// Where the clients of a link find this cluster.

@@ -102,8 +102,8 @@ impl<'a> Source<'a> {
             Authorization::DeniesByDefault => self.within_link(everything()),
             _ => self.within_link(self.authorizer.acls.iter().map(|acl| acl.pattern)),
         };
-        let unlisted = unlisted.iter().filter(|name| mirror.acls.covers(ResourceType::Topic, name));
-        closed.extend(unlisted.map(|name| literal(ResourceType::Topic, name)));
+        let unlisted = unlisted.iter().map(|name| literal(ResourceType::Topic, name));
+        closed.extend(unlisted.filter(|one| mirror.acls.covers(one.resource, &one.name) || self.closes(one)));
         closed.into_iter().filter(|one| !others.covers(one.resource, &sample(one))).map(closing_acl).collect()
     }
 

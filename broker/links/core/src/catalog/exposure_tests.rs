@@ -285,6 +285,25 @@ fn a_deleted_copy_stays_closed_when_the_owner_takes_it_out_of_the_link() {
 }
 
 #[test]
+fn an_open_copy_that_only_the_mirror_selects_is_closed_when_the_owner_closes_its_topic() {
+    let ours = Terms { excluded_topics: patterns(&["shop.a-local"]), ..terms() };
+    let theirs = Terms { excluded_topics: patterns(&["shop.a*"]), ..terms() };
+    for closing in ["allow ann read topic shop.a", "allow ann read topic shop.a*", "deny shop-link all topic shop.a"] {
+        let (mut source, mut mirror) = permissive_pair();
+        mirror.set_link(LinkState::Mirroring, ours.clone());
+        mirror.follow(&of_image(&source.image, &ours, None, &OVER_TLS), 0);
+        assert!(reads(&mirror, "guest", "shop.a"));
+        source.add_acls(&[closing]);
+        let mut catalog = of_image(&source.image, &theirs, None, &OVER_TLS);
+        add_denials_for_mirror(&mut catalog, &source.image, &theirs, &ours, &OVER_TLS);
+        assert!(catalog.acls.iter().all(|acl| acl.principal != "User:shop-link"));
+        mirror.follower.set_source_terms(&theirs);
+        mirror.follow(&catalog, 0);
+        assert_eq!(["shop.a", "shop.b"].map(|topic| reads(&mirror, "guest", topic)), [false, true], "{closing}");
+    }
+}
+
+#[test]
 fn a_mirror_that_selects_more_than_its_owner_takes_no_permission_without_its_denials() {
     let (mut source, mut mirror) = permissive_pair();
     source.add_acls(&["allow eve read group *", "deny eve read group wages"]);

@@ -37,7 +37,7 @@ pub(crate) struct Comparison<'a> {
     protected: BTreeSet<Principal>,
     /// The mirror's topics that the source does not list. Its ACLs no longer protect them.
     pub(super) unlisted: Vec<&'a str>,
-    /// Those of them that the source's terms leave out. Its catalog lacks the denials on them, so they get no new permission.
+    /// Those of them that the source's terms leave out. They get no new permission, since release 0.3 sends no denials on them.
     pub(super) left_out: Vec<&'a str>,
     /// Wider access to what these terms select is not reported.
     accepted: Terms,

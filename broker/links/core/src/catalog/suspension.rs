@@ -115,10 +115,11 @@ fn compared(image: &MetadataImage, link: &Link, catalog: &Catalog, theirs: &Term
     let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
     comparison.unlisted.clone_from(&unlisted);
     let (mut wider, is_pending) = comparison.wider_acls();
-    // The source no longer says who may read a topic that it does not list.
+    // The source no longer says who may read a topic that it does not list. One that its terms leave out is not even compared, and
+    // could leave the link before its denials have been copied.
     let opens_unlisted = |acl: &Acl| {
-        unlisted.iter().any(|name| acls::is_about(acl, ResourceType::Topic, name))
-            && !catalog.acls.contains(&wire::Acl::from(acl))
+        let mut opened = unlisted.iter().filter(|name| acls::is_about(acl, ResourceType::Topic, name));
+        opened.any(|name| !theirs.selects_topic(name) || !catalog.acls.contains(&wire::Acl::from(acl)))
     };
     wider.extend(next.suspended.acls.iter().filter(|acl| !is_complete || is_pending || opens_unlisted(acl)).cloned());
 

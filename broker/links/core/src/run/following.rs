@@ -104,7 +104,7 @@ impl Following {
         }
     }
 
-    /// Whether a suspension keeps a topic in the link that the owner has taken out, and whose ACLs it no longer sends.
+    /// Whether a suspension keeps a topic in the link that the owner has taken out, and whose permissions it no longer sends.
     fn keeps_excluded_topic(&self, image: &MetadataImage, link: &Link) -> bool {
         let theirs = &self.catalog_terms;
         link.access.suspended.occur_in(&image.access.authorizer)

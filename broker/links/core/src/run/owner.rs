@@ -4,7 +4,7 @@
 
 use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, LinkState, Patterns};
+use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::cuts::v1::{Cut, PartitionEnd};
 use protocol::rpc::pb::link::v1::{Catalog, Directory, SyncRequest};
@@ -48,6 +48,15 @@ struct RecentCut {
     groups: Patterns,
 }
 
+/// What a catalog depends on.
+#[derive(Debug, PartialEq, Eq)]
+struct MadeFor {
+    batch_no: u64,
+    is_encrypted: bool,
+    login: String,
+    mirror_terms: Terms,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Owner {
     pub(super) offline: OfflinePartitions,
@@ -77,8 +86,7 @@ pub(super) struct Owner {
     pub(super) not_last: Option<String>,
     /// The last cut, if it is the latest that the mirror was given.
     pub(super) last: Option<Pending>,
-    /// With the number of its image, and its reader.
-    catalog: Option<((u64, bool, String), Catalog)>,
+    catalog: Option<(MadeFor, Catalog)>,
     /// With the number of its image.
     directory: Option<(u64, Directory)>,
     /// The mirror has had a catalog of this turn.
@@ -108,11 +116,17 @@ impl Owner {
     }
 
     pub(super) fn catalog(&mut self, cx: &Cx, incoming: &Incoming) -> &Catalog {
-        let made_for = (cx.image.batch_no.0, incoming.is_encrypted, incoming.login.clone());
+        let made_for = MadeFor {
+            batch_no: cx.image.batch_no.0,
+            is_encrypted: incoming.is_encrypted,
+            login: incoming.login.clone(),
+            mirror_terms: incoming.theirs.terms.clone(),
+        };
         self.catalog.take_if(|(key, _)| *key != made_for);
         let make = || {
             let reader = Reader { is_encrypted: incoming.is_encrypted, login: &incoming.login };
             let mut catalog = catalog::of_image(cx.image, &cx.link.terms, Some(cx.link.id), &reader);
+            catalog::add_denials_for_mirror(&mut catalog, cx.image, &cx.link.terms, &incoming.theirs.terms, &reader);
             inventory::amend(cx, &mut catalog);
             catalog.purged_topics = witness::purged_topics(cx);
             catalog.deleted_topics.extend_from_slice(&catalog.purged_topics);

@@ -235,11 +235,42 @@ fn narrow_in_vain(world: &mut World, request: AlterLinkRequest) {
 #[test]
 fn a_copy_that_the_owner_has_excluded_gets_no_new_reader() {
     let mut world = secured();
-    let excluded_topics = Some(PatternList { patterns: vec!["shop.orders".to_owned()] });
-    narrow_in_vain(&mut world, AlterLinkRequest { excluded_topics, ..Default::default() });
+    narrow_in_vain(&mut world, exclusion_of_orders());
     grant(&mut world, 0, "deny bob read topic shop.orders");
     grant(&mut world, 0, "allow bob read topic *");
     assert!(!readers(&world).contains(&"bob"));
+}
+
+fn exclusion_of_orders() -> AlterLinkRequest {
+    let excluded_topics = Some(PatternList { patterns: vec!["shop.orders".to_owned()] });
+    AlterLinkRequest { excluded_topics, ..Default::default() }
+}
+
+#[test]
+fn a_copy_that_the_mirror_does_not_let_go_gets_new_denials_and_leaves_with_them() {
+    for is_paused in [false, true] {
+        let mut world = secured();
+        world.alter(1, AlterLinkRequest { is_paused: Some(is_paused), ..Default::default() }).unwrap();
+        narrow_in_vain(&mut world, exclusion_of_orders());
+        assert_eq!(readers(&world), ["ann"]);
+        grant(&mut world, 0, "deny ann read topic shop.orders");
+        assert!(readers(&world).is_empty(), "paused: {is_paused}");
+        revoke(&mut world, 1, EVE);
+        assert!(!world.sites[1].cluster.link().terms.selects_topic("shop.orders"));
+        assert!(readers(&world).is_empty(), "paused: {is_paused}");
+    }
+}
+
+#[test]
+fn a_permission_of_the_owner_lifts_no_suspension_on_a_copy_that_it_has_excluded() {
+    let mut world = secured();
+    narrow_in_vain(&mut world, exclusion_of_orders());
+    world.sites[0].cluster.add_acls(&["deny eve read topic shop.orders", EVE]);
+    for _ in 0..300 {
+        world.run(10);
+        assert_eq!(readers(&world), ["ann"]);
+    }
+    assert!(world.sites[1].cluster.link().terms.selects_topic("shop.orders"));
 }
 
 #[test]
