@@ -155,11 +155,16 @@ fn add_access(
     let quotas =
         access.quotas.iter().filter(|(_, entity, _)| matches!(&entity.user, Some(Name::Only(user)) if is_copied(user)));
     catalog.quotas = quotas.map(|(kind, entity, value)| quota_wire(entity, kind, value)).collect();
+    let users = access.credentials.iter().filter(|(user, _)| is_copied(user));
+    let credentials = users.flat_map(|(user, all)| all.iter().map(move |one| credential_wire(user, one)));
     if reader.is_encrypted {
-        let users = access.credentials.iter().filter(|(user, _)| is_copied(user));
-        catalog.credentials =
-            users.flat_map(|(user, all)| all.iter().map(move |one| credential_wire(user, one))).collect();
-    } else if access.credentials.iter().any(|(user, _)| is_copied(user)) {
+        catalog.credentials = credentials.collect();
+        return;
+    }
+    let named =
+        |one: admin::Credential| admin::Credential { user: one.user, mechanism: one.mechanism, ..Default::default() };
+    catalog.withheld_credentials = credentials.map(named).collect();
+    if !catalog.withheld_credentials.is_empty() {
         catalog.credentials_missing =
             "password hashes travel only over TLS, and the link's connection has none".to_owned();
     }

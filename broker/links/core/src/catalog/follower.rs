@@ -6,11 +6,11 @@
 //! Invariant: where ACLs are enforced, a topic appears only after the ACLs of the same catalog.
 
 use super::configs::{Round, Waits};
-use super::findings::{Findings, Kind};
+use super::findings::{Findings, Kind, shown};
 use super::rights::Comparison;
 use super::seen::Seen;
 use super::topics;
-use crate::limits::TOPIC_CHANGES_MAX;
+use crate::limits::{FINDINGS_LISTED_MAX, TOPIC_CHANGES_MAX};
 use access::ResourceType;
 use protocol::ids::{BatchNo, Millis};
 use protocol::metadata::image::MetadataImage;
@@ -128,6 +128,16 @@ impl Follower {
             findings.add(Kind::UnusableTopic, &format!("topic {name}"), &what);
         }
         waits
+    }
+
+    /// Names the passwords that only this cluster has, if there are any. It relies on no memory of what the link has copied or removed.
+    pub(crate) fn extra_passwords(&self, image: &MetadataImage, link: &Link, catalog: &Catalog) -> Option<String> {
+        let (terms, mut findings) = (self.compared_terms(image, link), Findings::default());
+        let all = Comparison::new(image, &terms, catalog, &mut findings).extra_passwords();
+        let mut named: Vec<String> = all.iter().take(FINDINGS_LISTED_MAX).map(|one| shown(one)).collect();
+        let rest = all.len() - named.len();
+        named.extend((rest > 0).then(|| format!("and {rest} more")));
+        (!named.is_empty()).then(|| named.join(", "))
     }
 
     /// The next changes of the passwords and ACLs alone.

@@ -185,6 +185,20 @@ impl<'a> Comparison<'a> {
         (request != wire::AlterUsersRequest::default()).then_some(request)
     }
 
+    /// The passwords of the link's users that this cluster has and the source lacks, in words. Not all of them can be removed: one may
+    /// be the peer's login. Empty if the source does not say which it has.
+    pub(super) fn extra_passwords(&self) -> Vec<String> {
+        let Catalog { credentials, withheld_credentials, credentials_missing, .. } = self.catalog;
+        if !credentials_missing.is_empty() && withheld_credentials.is_empty() {
+            return Vec::new();
+        }
+        let theirs = credentials.iter().chain(withheld_credentials);
+        let theirs: BTreeSet<(&str, &str)> = theirs.map(|one| (one.user.as_str(), one.mechanism.as_str())).collect();
+        let users = self.image.access.credentials.iter().filter(|(user, _)| self.is_copied(user));
+        let ours = users.flat_map(|(user, all)| all.iter().map(move |one| (user, one.mechanism().name())));
+        ours.filter(|one| !theirs.contains(one)).map(|(user, mechanism)| format!("{user} ({mechanism})")).collect()
+    }
+
     /// The ACLs that this cluster should have.
     fn listed_acls(&mut self) -> BTreeSet<Acl> {
         let (mut listed, catalog, authorizer) = (BTreeSet::new(), self.catalog, &self.image.access.authorizer);

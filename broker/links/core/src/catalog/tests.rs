@@ -347,6 +347,12 @@ fn passwords_travel_only_over_tls_and_never_those_of_administrators_or_logins() 
     ["shop", "shop-root", "shop-link", "shop-admin", "ann"].into_iter().for_each(|user| source.set_password(user, 1));
     let plain = of_image(&source.image, &terms(), None, &Reader { is_encrypted: false, ..OVER_TLS });
     assert!(plain.credentials.is_empty());
+    let named = |user: &str| admin::Credential {
+        user: user.to_owned(),
+        mechanism: ScramMechanism::Sha256.name().to_owned(),
+        ..Default::default()
+    };
+    assert_eq!(plain.withheld_credentials, ["shop", "shop-admin"].map(named));
     assert_eq!(kinds(&mirror.follow(&plain, 0)), ["link-access-incomplete"]);
 
     mirror.set_password("shop-admin", 9);

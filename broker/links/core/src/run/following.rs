@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::shared::Shared;
 use super::{inventory, is_kafka, recovery_losses};
 use crate::catalog::{Follower, suspension, without_own_topics};
-use crate::context::{Cx, topics_of};
+use crate::context::{Cx, Trouble, topics_of};
 use crate::lane::Lane;
 use crate::limits::{DELETED_TOPICS_MAX, FOLLOWS_MAX};
 use crate::stored::StoredCut;
@@ -52,6 +52,8 @@ pub(super) struct Following {
     pub(super) catalog_lane: Lane,
     pub(super) problems: Vec<LinkProblem>,
     pub(super) delayed: Vec<String>,
+    /// The passwords that the owner lacks. Those that the link removes are gone before this has lasted.
+    pub(super) extra_passwords: Trouble,
 }
 
 impl Following {
@@ -127,7 +129,13 @@ impl Following {
             self.access.take_if(|_| inputs != self.inputs);
             self.inputs = inputs;
         }
-        self.must_follow_rights |= self.access.is_none();
+        if self.access.is_none() {
+            self.must_follow_rights = true;
+            match self.follower.extra_passwords(cx.image, link, catalog) {
+                Some(names) => self.extra_passwords.note(cx.now, names),
+                None => self.extra_passwords.clear(),
+            }
+        }
         let compare = || suspension::decide(cx.image, link, catalog, &self.catalog_terms);
         if *self.access.get_or_insert_with(compare) != link.access || !self.catalog_lane.is_ready(cx) {
             return;

@@ -187,6 +187,7 @@ pub(super) fn problems(
         list.add("link-state-topic", false, format!("topic {} {what}", first_of(topic, alike.len())), cure);
     }
     of_access(shared, &mut list, image, now);
+    of_passwords(role, &mut list, now);
     if let Some(why) = shared.peer.refused_terms(image, link) {
         let cure = match shared.peer.newer_terms(link).and_then(|terms| suspension::keeps_from(image, link, terms)) {
             Some(_) => "remove or accept the suspended rights here, or undo the change in the other cluster",
@@ -254,6 +255,15 @@ fn of_access(shared: &Shared, list: &mut List, image: &MetadataImage, now: Now) 
         let cure =
             "remove the link's other problems, or copy without them: `seawall link alter {} --allow-wider-access`";
         list.add("link-access-incomplete", true, "no records are copied until the owner's ACLs have arrived", cure);
+    }
+}
+
+fn of_passwords(role: &Role, list: &mut List, now: Now) {
+    let mirror = role.mirror().filter(|_| list.link.state.copies());
+    if let Some(names) = mirror.and_then(|mirror| mirror.following.extra_passwords.lasting(now)) {
+        let message = format!("users of the link have passwords here that the owner does not list: {names}");
+        let cure = "remove them here with `seawall user remove`. If one is an administrator or the other cluster's login, allow it `alter` or `cluster-action` on the cluster by name";
+        list.add("link-password-extra", false, message, cure);
     }
 }
 

@@ -110,6 +110,36 @@ fn a_removed_password_that_comes_back_at_the_mirror_is_removed_again_but_a_new_o
 }
 
 #[test]
+fn a_mirror_names_each_password_that_only_it_has_except_those_of_its_administrators_and_its_peer() {
+    let reported = |world: &mut World| {
+        let mut problems = world.describe(1).problems.into_iter();
+        problems.find(|problem| problem.kind == "link-password-extra").map(|problem| problem.message)
+    };
+    for (has_tls, is_paused) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut world = World::new();
+        world.has_tls = has_tls;
+        world.sites[0].cluster.set_password("ann", 1);
+        world.create(&Terms { users: patterns(&["admin", "ann", "back", "eve"]), ..terms() }).unwrap();
+        world.run(3_000);
+        world.alter(1, AlterLinkRequest { is_paused: Some(is_paused), ..Default::default() }).unwrap();
+        let mirror = &mut world.sites[1].cluster;
+        mirror
+            .add_acls(&["allow admin alter cluster kafka-cluster", "allow back cluster-action cluster kafka-cluster"]);
+        // As a restore does, whose passwords the link has no memory of.
+        let users = ["admin", "ann", "back", "eve", "local"];
+        users.into_iter().for_each(|user| mirror.set_password(user, 1));
+        world.run(8_000);
+        let message = reported(&mut world).unwrap_or_default();
+        assert!(message.ends_with(": eve (SCRAM-SHA-256)"), "TLS: {has_tls}, paused: {is_paused}: {message}");
+        let here = &world.sites[1].cluster.image.access.credentials;
+        assert!(users.into_iter().all(|user| !here.of(user).is_empty()), "nobody is locked out");
+        world.sites[0].cluster.set_password("eve", 1);
+        world.run(3_000);
+        assert_eq!(reported(&mut world), None);
+    }
+}
+
+#[test]
 fn a_mirror_names_the_rights_that_a_recovery_of_its_owner_brings_back() {
     let (mut world, permission) = (secured(), "allow bob read topic shop.orders");
     world.sites[0].cluster.add_acls(&[permission]);

@@ -69,6 +69,7 @@ pub(super) struct World {
     pub(super) mirror_call_error: Option<ErrorCode>,
     /// Brokers do not answer the steps of a cut.
     pub(super) cuts_hang: bool,
+    pub(super) has_tls: bool,
     pub(super) is_kafka: bool,
     /// What Kafka's catalog has in the fields of these names.
     pub(super) groups_unchecked: &'static str,
@@ -120,6 +121,7 @@ impl World {
             refuses_calls: false,
             mirror_call_error: None,
             cuts_hang: false,
+            has_tls: true,
             is_kafka: false,
             groups_unchecked: "",
             switchover_refusal: "",
@@ -282,7 +284,7 @@ impl World {
             peer_request::Request::Sync(request) => {
                 let id = RequestId(self.next());
                 self.calls.insert(id, (giver, job));
-                let sync = PeerSync { request: Some(request), is_encrypted: true, login: String::new() };
+                let sync = PeerSync { request: Some(request), is_encrypted: self.has_tls, login: String::new() };
                 return self.handle(other, id, Request::Sync(sync));
             }
         };
