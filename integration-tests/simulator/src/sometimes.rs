@@ -395,6 +395,8 @@ planted::listed! {
         CopyOfBackupRead,
         CutWithNewKey,
         DamagedObjectRead,
+        /// The archivist has taken the report of a restore that could not read some records.
+        RestoreReportedDamage,
         ObjectMended,
         /// The tail of a deleted topic got packs of its own.
         TailRepacked,

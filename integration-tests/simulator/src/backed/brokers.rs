@@ -4,6 +4,7 @@
 
 use super::cluster::Backed;
 use super::offsets::{read_group, reset_group};
+use super::reports::Handover;
 use super::store::Remote;
 use super::tasks::Port;
 use crate::linked::outside::{LinkMessage, LinkRequest, LinkResponse, Return};
@@ -35,7 +36,7 @@ use protocol::rpc::pb::links::v1::{
 use protocol::rpc::pb::links::v1::{coordinator_request, coordinator_response::Response::Describe};
 use restore::{Append, Notes, Shape, Source};
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 /// How long a broker waits for another one's response, and how often it looks whether that one is fenced.
 const PATIENCE_MS: Millis = 30_000;
@@ -58,6 +59,8 @@ pub(super) struct Broker {
     pub(super) port: Port,
     pub(super) notes: Notes,
     pub(super) tuning: Tuning,
+    /// The way to the archivist that has run here last.
+    pub(super) archivist: Arc<Mutex<Option<mpsc::UnboundedSender<Handover>>>>,
     keys: Arc<Mutex<Arc<Keys>>>,
     archive: Arc<Mutex<Option<Archive>>>,
     throttle: Arc<Throttle>,
@@ -86,7 +89,8 @@ impl Broker {
         let port = run.tasks.port(Some(process));
         let (id, tuning) = (process.who().id, run.plan.tuning);
         let keys = Arc::new(Mutex::new(run.keys_of(id)));
-        Self { id, port, keys, notes: Notes::default(), tuning, archive: Arc::default(), throttle: Arc::default() }
+        let (notes, archivist, archive, throttle) = Default::default();
+        Self { id, port, keys, notes, tuning, archivist, archive, throttle }
     }
 
     pub(super) fn source(&self) -> Source {
@@ -135,7 +139,9 @@ impl Broker {
         let (step, matters, compares) = match &request.request {
             Some(Request::Cut(cut)) => (Some(cut.step()), true, false),
             Some(Request::Upload(upload)) => (None, false, upload.partitions.iter().any(|it| it.compared.is_some())),
-            other => (None, !matches!(other, Some(Request::Seal(_) | Request::Keep(_))), false),
+            other => {
+                (None, !matches!(other, Some(Request::Seal(_) | Request::Keep(_) | Request::ReportDamage(_))), false)
+            }
         };
         drop(self.port.with(move |run| {
             if step == Some(Step::Hold) {
@@ -246,7 +252,7 @@ impl Broker {
                     reset_group(&self.port, group).await?;
                 }
             }
-            Request::ReportDamage(_) => unreachable!("no simulated broker reports damage"),
+            Request::ReportDamage(report) => self.take_damage(report).await?,
         }
         Ok(response)
     }

@@ -6,6 +6,7 @@
 use super::brokers::Broker;
 use super::cluster::Backed;
 use super::plan::{DISK_LOW_BYTES, DISK_SHORT_BYTES};
+use super::reports::Handover;
 use crate::clock::wall;
 use crate::plan::EVENTS;
 use crate::sometimes::Sometimes;
@@ -20,10 +21,11 @@ use protocol::metadata::backup::Term;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::commands::AdminRequest;
 use protocol::rpc::pb::admin::v1::ChangeBackupRequest;
-use protocol::rpc::pb::archivist::v1::RestartCause;
+use protocol::rpc::pb::archivist::v1::{RestartCause, Suspect};
 use restore::limits::{PIN_ATTEMPT_MS, PIN_RETRY_MS};
 use restore::{Overseer, Share};
 use std::sync::Arc;
+use tokio::sync::mpsc;
 
 /// The longest time until a broker's tasks notice a new image.
 const LOOK_MS: Millis = 100;
@@ -130,7 +132,13 @@ impl Backed {
 
 async fn fill(broker: Broker, share: Share) {
     broker.port.rest(0, broker.port.with(|run| run.plan.fill_delay_ms).await).await;
-    restore::fill(&broker.source(), &broker, &share, &broker.notes, &|_| {}).await;
+    let (id, history) = (broker.id, share.restore.history);
+    drop(broker.port.with(move |run| run.endanger_restore(id)));
+    let on_damage = |suspect: Suspect| {
+        let reader = broker.clone();
+        drop(broker.port.with(move |run| run.restore_met_damage(reader, history, suspect)));
+    };
+    restore::fill(&broker.source(), &broker, &share, &broker.notes, &on_damage).await;
 }
 
 /// Waits for a job to end, but not beyond the deadline or the next look at the image.
@@ -165,6 +173,8 @@ async fn archive(broker: Broker, (term, history): (Term, HistoryId)) {
     let mut batch_no = image.batch_no;
     let mut archivist = Archivist::new(term, (*image).clone(), broker.tuning, broker.port.between(0, 1 << 62), now);
     let (mut jobs, mut done) = (FuturesUnordered::new(), None);
+    let (reporting, mut reported) = mpsc::unbounded_channel::<Handover>();
+    *broker.archivist.lock() = Some(reporting);
     loop {
         let (image, now) = image_and_time(&broker).await;
         if image.backup.term() != Some(&term) || image.backup.running().is_none() {
@@ -174,6 +184,9 @@ async fn archive(broker: Broker, (term, history): (Term, HistoryId)) {
             archivist.set_image((*image).clone());
         }
         let mut begun = done.map_or_else(Vec::new, |done| archivist.done(done, now));
+        while let Ok((damage, reply)) = reported.try_recv() {
+            reply.send(archivist.take_damage(damage, now)).ok();
+        }
         begun.extend(archivist.tick(now));
         jobs.extend(begun.into_iter().map(|job| archivists_job(broker.clone(), history, job).boxed()));
         let report = archivist.report(now);

@@ -16,6 +16,7 @@ mod mending;
 mod offsets;
 mod operator;
 mod plan;
+mod reports;
 mod restores;
 mod store;
 mod tasks;

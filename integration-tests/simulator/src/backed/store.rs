@@ -39,6 +39,8 @@ pub(super) struct Bucket {
     pub(super) damaged_reads: u64,
     /// All objects that they have found damaged.
     pub(super) found_damaged: BTreeSet<String>,
+    /// The broker for which the next pack that it reads goes missing.
+    pub(super) misses_next_pack: Option<BrokerId>,
     pub(super) is_full: bool,
     /// How many bits have been flipped, and how many listings were stale.
     pub(super) flips: u64,
@@ -59,6 +61,7 @@ impl Bucket {
             damaged: BTreeMap::new(),
             damaged_reads: 0,
             found_damaged: BTreeSet::new(),
+            misses_next_pack: None,
             is_full: false,
             flips: 0,
             misled_at: BTreeMap::new(),
@@ -200,13 +203,14 @@ impl Store for Remote {
     }
 
     fn read_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> Call<'a, Bytes> {
-        let name = name.to_owned();
+        let (name, reader) = (name.to_owned(), self.0.who.map(|who| who.id));
         self.call(move |run, flips| {
             run.saw_if(name.contains("/maps/") && run.image().backup.running_restore().is_some(), Sometimes::MapRead);
             let from = usize::try_from(range.start).unwrap_or(usize::MAX);
             let bytes = block_on(run.bucket.objects.read_range(&name, range))?;
             let map = run.bucket.objects.get(&name).filter(|_| name.contains("/maps/") && from > MAP_FRONT_BYTES);
             run.saw_if(map.is_some_and(|map| from + bytes.len() < map.len()), Sometimes::MapSectionSkipped);
+            run.lose_pack_if_due(reader, &name);
             let damaged = run.damaged_object(&name)?.filter(|_| !bytes.is_empty());
             let bytes = damaged.map(|whole| whole.slice(from..from + bytes.len())).unwrap_or(bytes);
             Ok(flipped(run, flips, bytes))

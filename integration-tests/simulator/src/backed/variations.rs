@@ -57,6 +57,8 @@ planted::listed! {
         SuccessorServes,
         /// Without a link, a topic stays deleted until its unsealed records have been repacked.
         LongDeletions,
+        /// Restores tell the archivist of the damage that they meet, and some miss a pack until the faults end.
+        ReportedDamage,
     }
 }
 
