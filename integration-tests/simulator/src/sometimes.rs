@@ -247,6 +247,8 @@ planted::listed! {
         CompactedLogCopiedAnew,
         /// The terms of the link were changed in a cluster.
         TermsChanged,
+        /// A mirror that had been throttled below its load kept up under a higher throttle.
+        MirrorKeptUpUnderThrottle,
         /// The mirror reported that it had been overtaken.
         OvertakingReported,
 

@@ -19,7 +19,7 @@ use protocol::rpc::pb::links::v1::CopyState;
 const FOR_GOOD_MS: Millis = 86_400_000;
 
 /// After this long, no writer that has been stopped still waits for an answer or for its turn.
-const WRITERS_END_MS: Millis = 2_500;
+pub(super) const WRITERS_END_MS: Millis = 2_500;
 
 impl Simulation {
     /// The roles have to settle, and applications have to get on. Then they stop, and both clusters have to end with the same logs.
@@ -57,6 +57,7 @@ impl Simulation {
         if self.plan.backups().next().is_some() {
             return Ok(());
         }
+        self.throttle_link()?;
         self.remove_link()?;
         self.lose_owner_for_good()
     }
@@ -118,7 +119,7 @@ impl Simulation {
         self.link.iter_mut().try_for_each(|pair| pair.laws.judge(&pair.worlds))
     }
 
-    fn wait_for_link(&mut self, law: Law, amiss: impl Fn(&Pair) -> Option<String>) -> Result<(), String> {
+    pub(super) fn wait_for_link(&mut self, law: Law, amiss: impl Fn(&Pair) -> Option<String>) -> Result<(), String> {
         self.wait_for(law, |run| {
             let pair = run.link.as_ref()?;
             let [east, west] = &pair.operator.described;
@@ -153,7 +154,7 @@ impl Pair {
         (!are_settled).then(|| format!("{owner} has {owning:?}, and the other cluster {mirroring:?}"))
     }
 
-    fn idle_application(&self, since: Millis) -> Option<String> {
+    pub(super) fn idle_application(&self, since: Millis) -> Option<String> {
         let mut producers = self.producers.iter().filter(|producer| producer.is_served_by(self.laws.owner()));
         let producer = producers.find(|producer| producer.written_at <= since);
         let pipeline = self.pipelines.values().find(|pipeline| pipeline.committed_at <= since);

@@ -17,6 +17,7 @@ mod producers;
 mod reader;
 mod rights;
 mod terms;
+mod throttle;
 mod variations;
 mod wan;
 mod window;

@@ -12,6 +12,7 @@ use super::reader::Wanted;
 use super::variations::Variation;
 use super::wan::Wan;
 use super::window::Window;
+use crate::buggify::Point;
 use crate::cluster::Cluster;
 use crate::plan::Plan;
 use crate::random::Random;
@@ -77,6 +78,8 @@ pub(crate) struct Pair {
     pub(super) has_faults: bool,
     /// The mirror has to keep up with the load from now on, so neither a throttle nor tiny segments may slow it down.
     pub(super) must_keep_up: bool,
+    /// What the operator wants as the throttle, once the stage under a throttle has begun. 0 is none.
+    pub(super) throttle: Option<u64>,
     /// The run is ending, so no batch and no transaction begins.
     pub(super) is_quiet: bool,
     pub(super) producers: Vec<Producer>,
@@ -115,6 +118,7 @@ impl Pair {
             trace: Trace::new("", detail),
             has_faults: true,
             must_keep_up: false,
+            throttle: None,
             is_quiet: false,
             producers: (0..plan.producers + 2).map(Producer::new).collect(),
             pipelines: BTreeMap::new(),
@@ -178,6 +182,11 @@ impl Pair {
         let varied = (self.has(Variation::SparedMirror), self.has(Variation::LargeFetches));
         if let Some(process) = broker.and_then(|id| self.worlds[side].nodes.get_mut(&id)?.process.as_mut()) {
             (process.links.spares_mirror, process.links.serves_large_fetches) = varied;
+            if self.throttle.is_some() {
+                // A throttle works through the sizes of fetches, so the source has to serve those.
+                process.links.serves_large_fetches = true;
+                process.setup.buggify |= Point::FetchSizesCount.bit();
+            }
         }
         let [east, west] = &mut self.worlds;
         let (here, there) = if side == Side::East { (east, west) } else { (west, east) };

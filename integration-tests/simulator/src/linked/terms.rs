@@ -37,18 +37,18 @@ impl Pair {
             let side = *self.rng.one_of(&Side::BOTH);
             self.alter(side, AlterLinkRequest { max_lag_ms: Some(bound_ms), ..Default::default() });
         }
-        if self.must_keep_up && !self.is_quiet {
-            self.lift_throttle();
+        if let Some(throttle) = self.throttle.or(self.must_keep_up.then_some(0)).filter(|_| !self.is_quiet) {
+            self.insist_on_throttle(throttle);
         }
         if self.has(Variation::Patterns) {
             self.change_patterns();
         }
     }
 
-    fn lift_throttle(&mut self) {
+    fn insist_on_throttle(&mut self, throttle: u64) {
         let owner = self.laws.owner();
-        if link_in(&self.worlds[owner].quorum.image).is_some_and(|link| link.terms.throttle.is_some()) {
-            self.alter(owner, AlterLinkRequest { throttle: Some(0), ..Default::default() });
+        if link_in(&self.worlds[owner].quorum.image).is_some_and(|link| link.terms.throttle.unwrap_or(0) != throttle) {
+            self.alter(owner, AlterLinkRequest { throttle: Some(throttle), ..Default::default() });
         }
     }
 

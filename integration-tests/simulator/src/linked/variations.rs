@@ -59,6 +59,8 @@ planted::listed! {
         Window,
         /// Without a backup, the controllers are lost during or just after a switch, and recovered from metadata that lacks it.
         LostSwitches,
+        /// In the end, a link without a backup is throttled below its load, and then has to keep up under a higher throttle.
+        Throttled,
     }
 }
 
