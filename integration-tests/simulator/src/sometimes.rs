@@ -301,6 +301,8 @@ planted::listed! {
         WindowCrossedSwitch,
         TableReadAtMirror,
         EmptyAnswerJudged,
+        /// The mirror was overtaken before it had copied a record of a partition that was linked from its first one.
+        EmptyLogOvertaken,
         RecoveryLostLinkChange,
         RecoveryLostSwitch,
         LinkTakenBack,

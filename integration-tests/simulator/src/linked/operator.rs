@@ -463,10 +463,7 @@ impl Pair {
                 self.laws.tally.fault("broker down for long");
                 return self.keep_down(owner.other(), id, lasts * 6, false);
             }
-            Incident::Overtake => {
-                self.split(lasts);
-                self.after(lasts * 3 / 4, PairEvent::Operator(Action::DeleteRecords(owner)));
-            }
+            Incident::Overtake => self.overtake(owner, lasts),
             Incident::AddTopic => self.add_topic(),
             Incident::DeleteTopic => self.delete_or_restore_topic(),
             Incident::GrowTopic => self.grow_topic(),
@@ -539,10 +536,22 @@ impl Pair {
         self.worlds[side].kill(id, power)
     }
 
-    /// Deletes all records of the topics that are trimmed anyway, and that have no transactions.
+    /// The WAN is split, and the owner deletes records before that ends.
+    fn overtake(&mut self, owner: Side, lasts: Millis) {
+        self.split(lasts);
+        self.after(lasts * 3 / 4, PairEvent::Operator(Action::DeleteRecords(owner)));
+        if self.has(Variation::EarlyOvertaking) {
+            self.grow_topic();
+        }
+    }
+
+    /// Deletes all records of the topics that are trimmed anyway, and that have no transactions. Under
+    /// [`Variation::EarlyOvertaking`], also those of the ledger's newest partition.
     fn delete_records(&mut self, side: Side) {
         let image = self.worlds[side].quorum.image.clone();
-        for (at, _) in linked_partitions(&image).filter(|(_, topic)| topic.name == EVENTS) {
+        let named = |name: &'static str| linked_partitions(&image).filter(move |(_, topic)| topic.name == name);
+        let newest = named(LEDGER).last().filter(|_| self.has(Variation::EarlyOvertaking));
+        for (at, _) in named(EVENTS).chain(newest) {
             self.trim(side, at, |committed| committed);
         }
     }

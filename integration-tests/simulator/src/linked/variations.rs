@@ -47,6 +47,8 @@ planted::listed! {
         Patterns,
         /// An owner restarts while the WAN is split, and the operator reopens it.
         Reopening,
+        /// While the WAN is split, the owner adds a partition and deletes its first records.
+        EarlyOvertaking,
         /// In the end, a link without a backup is deleted under load, and created again.
         Removal,
         /// Authorization is on, and ACLs change in both clusters.
@@ -102,9 +104,11 @@ pub(crate) fn add_variations(plan: &mut Plan) {
         if link.variations.contains(&Variation::Connector) {
             plan.topics.push(durable_topic(POSITIONS, 1).with(&[("cut.order", "before")]));
         }
-        for (variation, incident) in
-            [(Variation::Patterns, Incident::AddTopic), (Variation::Reopening, Incident::Blackout)]
-        {
+        for (variation, incident) in [
+            (Variation::Patterns, Incident::AddTopic),
+            (Variation::Reopening, Incident::Blackout),
+            (Variation::EarlyOvertaking, Incident::Overtake),
+        ] {
             if link.variations.contains(&variation) {
                 *link.incidents.entry(incident).or_default() += 3;
             }

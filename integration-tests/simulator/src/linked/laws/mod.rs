@@ -169,6 +169,7 @@ impl LinkLaws {
                 self.bounds.cut_stored(from.start_of_rpo(now, age_ms), |id| {
                     cut.topics.iter().any(|it| it.topic_id[..] == id.0.as_bytes()[..] && !it.partitions.is_empty())
                 });
+                self.note_empty_logs();
                 // These are never deleted or excluded, so their bound lasts whatever an earlier dry run has said.
                 for topic in from.quorum.image.topics.iter() {
                     if [INPUT, LEDGER, TABLE].contains(&topic.name.as_str()) && self.bounds.has_begun(topic.id) {
@@ -369,6 +370,7 @@ impl LinkLaws {
                 node.disk.unhooked(|| self.rewinds.look(side, node, at, rewind))?;
             }
         }
+        self.note_empty_logs();
         Ok(())
     }
 

@@ -20,6 +20,8 @@ pub(super) struct Trimmed {
     start: u64,
     asked: u64,
     led: [Option<Led>; 2],
+    /// It had no record yet when its topic was in the mirror's cut, so the link has to copy it from offset 0.
+    is_linked_from_zero: bool,
 }
 
 /// The log of a cluster's leader, when one last knew its high watermark.
@@ -81,11 +83,22 @@ impl LinkLaws {
         Ok(())
     }
 
-    /// The controllers order a mirror's log to begin anew at `start`. It was overtaken if it ends earlier, unless its copy is only beginning.
+    /// Topics may have joined the mirror's cut, left the link or got partitions.
+    pub(super) fn note_empty_logs(&mut self) {
+        for (at, tree) in &self.trees {
+            let known = self.trimmed.entry(*at).or_default();
+            known.is_linked_from_zero =
+                self.bounds.has_begun(at.topic) && (known.is_linked_from_zero || tree.batches.is_empty());
+        }
+    }
+
+    /// The controllers order a mirror's log to begin anew at `start`. It was overtaken if it ends earlier, unless this is the first copy
+    /// of a log that may have had records before it was linked.
     pub(super) fn note_overtaking(&mut self, side: Side, before: &MetadataImage, at: TopicPartition, start: u64) {
-        let led = self.trimmed.get(&at).and_then(|known| known.led[side]);
-        let Some(led) = led.filter(|led| led.rewind == before.links.foreign_log(at).rewind) else { return };
-        if led.high_watermark > 0 && led.end < start {
+        let Some(known) = self.trimmed.get(&at) else { return };
+        let Some(led) = known.led[side].filter(|led| led.rewind == before.links.foreign_log(at).rewind) else { return };
+        if (led.high_watermark > 0 || known.is_linked_from_zero) && led.end < start {
+            self.tally.saw_if(led.high_watermark == 0, Sometimes::EmptyLogOvertaken);
             self.overtaken[side] = Some(at);
         }
     }
