@@ -249,6 +249,8 @@ planted::listed! {
         TermsChanged,
         /// A mirror that had been throttled below its load kept up under a higher throttle.
         MirrorKeptUpUnderThrottle,
+        /// A broker that the throttle was delaying got more than its share.
+        ThrottleBorrowed,
         /// The mirror reported that it had been overtaken.
         OvertakingReported,
 

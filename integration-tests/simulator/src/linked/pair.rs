@@ -180,8 +180,10 @@ impl Pair {
     /// Shows the laws what an event in a cluster has changed.
     pub(crate) fn observe(&mut self, side: Side, broker: Option<BrokerId>) -> Result<(), String> {
         let varied = (self.has(Variation::SparedMirror), self.has(Variation::LargeFetches));
+        let is_throttled = self.has(Variation::Throttled);
         if let Some(process) = broker.and_then(|id| self.worlds[side].nodes.get_mut(&id)?.process.as_mut()) {
             (process.links.spares_mirror, process.links.serves_large_fetches) = varied;
+            process.links.takes_throttle_grants = is_throttled;
             if self.throttle.is_some() {
                 // A throttle works through the sizes of fetches, so the source has to serve those.
                 process.links.serves_large_fetches = true;

@@ -62,6 +62,7 @@ planted::listed! {
         /// Without a backup, the controllers are lost during or just after a switch, and recovered from metadata that lacks it.
         LostSwitches,
         /// In the end, a link without a backup is throttled below its load, and then has to keep up under a higher throttle.
+        /// Throughout, brokers use the shares of a throttle that others leave.
         Throttled,
     }
 }

@@ -88,6 +88,7 @@ pub(crate) struct LinkShell {
     /// As the link's plan says.
     pub(crate) spares_mirror: bool,
     pub(crate) serves_large_fetches: bool,
+    pub(crate) takes_throttle_grants: bool,
     /// To be sent in this turn.
     pub(crate) out: Vec<LinkOut>,
 }

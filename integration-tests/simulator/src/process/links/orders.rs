@@ -115,7 +115,7 @@ impl Process {
         match asked {
             Request::Cut(cut) => self.begin_step(order, link, &cut, now)?,
             Request::Survey(survey) => response.survey = Some(self.survey(link, survey, now)),
-            Request::Grant(grant) => self.take_grant(link, &grant)?,
+            Request::Grant(grant) => self.take_grant(link, &grant, now)?,
             Request::FindEnds(wanted) => {
                 let searches = offsets(&wanted.from)?.into_iter().map(|(at, from)| EndSearch::new(at, from));
                 let mut searches: Vec<_> = searches.collect();
@@ -190,11 +190,19 @@ impl Process {
         survey
     }
 
-    fn take_grant(&mut self, link: LinkId, grant: &Grant) -> Result<(), ApiError> {
+    fn take_grant(&mut self, link: LinkId, grant: &Grant, now: Millis) -> Result<(), ApiError> {
         self.links.gate.retain(self.core.image());
         let permit = self.links.gate.grant(link, grant);
         self.core.io.permits.insert(link, permit);
         self.core.keep(link, &offsets(&grant.keep)?);
+        if self.links.takes_throttle_grants {
+            let (local, mut own) = (self.now(now).at, SurveyResponse::default());
+            self.links.copying.planner.add_to(link, &mut own, local);
+            let is_more =
+                grant.throttle.is_some_and(|it| it.share == own.throttle_share && it.bytes_per_second > it.share);
+            self.seen.extend((own.is_throttled && is_more).then_some(Sometimes::ThrottleBorrowed));
+            self.links.copying.planner.grant_throttle(link, grant.throttle, local);
+        }
         Ok(())
     }
 
