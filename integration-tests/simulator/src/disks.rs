@@ -400,7 +400,13 @@ impl World {
         Ok(is_stored)
     }
 
-    fn store_damage(&mut self, id: BrokerId, at: TopicPartition, path: &Path, bytes: Vec<u8>) -> Result<bool, String> {
+    pub(super) fn store_damage(
+        &mut self,
+        id: BrokerId,
+        at: TopicPartition,
+        path: &Path,
+        bytes: Vec<u8>,
+    ) -> Result<bool, String> {
         let (Some(process), disk) = (self.process(id), self.nodes[&id].disk.clone()) else { return Ok(false) };
         let before = process.log_of(at).map_or(0, log::Log::end_offset);
         let tried = disk.fork();

@@ -45,6 +45,7 @@ pub mod random;
 mod recovery;
 pub mod regressions;
 pub mod runner;
+mod scrub_faults;
 mod simulation;
 mod sites;
 mod sometimes;

@@ -6,9 +6,10 @@
 use super::buggify::Point;
 use super::disks::FIRST_BATCH_AT;
 use super::laws::{Law, holds};
+use super::scrub_faults::{Kind, ScrubFault, under};
 use super::sometimes::Sometimes;
 use super::twists::Twist;
-use super::wire::{Ask, ToBroker};
+use super::wire::{Ask, ToBroker, Wish};
 use super::world::World;
 use broker_engine::disk::damage::KnownDamage;
 use broker_engine::partition::end_of;
@@ -18,15 +19,19 @@ use protocol::ids::{BrokerId, TopicPartition};
 use std::ops::Range;
 
 impl World {
-    pub(super) fn scrub(&mut self) {
+    pub(super) fn scrub(&mut self) -> Result<(), String> {
         if !Point::DamageIsMended.is_on(self.plan.buggify) {
-            return;
+            return Ok(());
         }
         let awake = self.nodes.values().filter(|node| node.frozen_until.max(node.hangs_until) <= self.now);
         for id in awake.map(|node| node.id).collect::<Vec<_>>() {
-            self.nodes[&id].disk.clone().unhooked(|| self.write_patches(id));
-            self.fetch_patches(id);
+            self.write_patches(id)?;
+            let fault = self.draw_scrub_fault(id, &[Kind::BadReads]);
+            self.fetch_patches(id, fault.as_ref());
+            self.count_scrub_fault(id, fault);
+            self.give_scrubber_work(id)?;
         }
+        Ok(())
     }
 
     /// Flips a bit in the oldest segment of a replica, while all other replicas are sound.
@@ -89,22 +94,34 @@ impl World {
         })
     }
 
-    fn write_patches(&mut self, id: BrokerId) {
-        let Some(node) = self.nodes.get_mut(&id) else { return };
-        for (at, patch) in std::mem::take(&mut node.monitor.patches) {
-            if node.process.as_mut().is_some_and(|process| process.mend(at, patch)) {
-                self.trace.note(self.now, Some(id), format_args!("has mended {at}"));
-                self.laws.tally.sometimes(Sometimes::DamageMended);
+    fn write_patches(&mut self, id: BrokerId) -> Result<(), String> {
+        let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
+        let (life, patches) = (node.life, std::mem::take(&mut node.monitor.patches));
+        for (at, patch) in patches {
+            let fault = self.draw_scrub_fault(id, &[Kind::BadWrite, Kind::FailedSync, Kind::PowerFailure]);
+            let Some(node) = self.nodes.get_mut(&id) else { break };
+            let Some(process) = node.process.as_mut() else { break };
+            let outcome = under(fault.as_ref(), &node.disk, || process.mend(at, patch));
+            match (outcome, self.count_scrub_fault(id, fault)) {
+                // A broker stops when the sync of a patch fails.
+                (Err(error), _) => return self.grant(id, life, Wish::Dead(error.to_string())),
+                (Ok(_), Some(Kind::PowerFailure)) => return self.strike_aimed(id, true),
+                (Ok(true), None) => {
+                    self.trace.note(self.now, Some(id), format_args!("has mended {at}"));
+                    self.laws.tally.sometimes(Sometimes::DamageMended);
+                }
+                (Ok(_), _) => {}
             }
         }
+        Ok(())
     }
 
     /// Fetches patches for a broker's next round, and notes for its heartbeats which damage has none.
-    fn fetch_patches(&mut self, id: BrokerId) {
+    fn fetch_patches(&mut self, id: BrokerId, fault: Option<&ScrubFault>) {
         let (mut patches, known) = (Vec::new(), KnownDamage::default());
         for at in self.nodes[&id].damaged.iter().copied() {
-            for flaw in self.read_log(id, at, flaws).unwrap_or_default() {
-                if let Some(patch) = self.find_patch(id, at, &flaw) {
+            for flaw in self.read_log_under(fault, id, at, flaws).unwrap_or_default() {
+                if let Some(patch) = self.find_patch(id, at, &flaw, fault) {
                     patches.push((at, patch));
                 } else if self.read_log(id, at, |log| log.has(&flaw)) == Some(true) {
                     known.note_unmended(at, &flaw.damage);
@@ -117,18 +134,28 @@ impl World {
         }
     }
 
-    fn find_patch(&self, id: BrokerId, at: TopicPartition, flaw: &Flaw) -> Option<Patch> {
+    fn find_patch(&self, id: BrokerId, at: TopicPartition, flaw: &Flaw, fault: Option<&ScrubFault>) -> Option<Patch> {
         let is_reached = |peer: &&BrokerId| {
             **peer != id && self.net.connects(self.net.broker(id), self.net.broker(**peer), self.now)
         };
         let Some(needs) = flaw.needs() else { return flaw.patch(Vec::new()) };
         let mut peers = self.nodes.keys().filter(is_reached);
-        peers.find_map(|peer| flaw.patch(self.read_log(*peer, at, |log| stored(log, needs.clone()))??))
+        peers.find_map(|peer| flaw.patch(self.read_log_under(fault, *peer, at, |log| stored(log, needs.clone()))??))
     }
 
     fn read_log<T>(&self, id: BrokerId, at: TopicPartition, read: impl FnOnce(&Log) -> T) -> Option<T> {
-        let log = self.process(id)?.partition(at)?.log();
-        Some(self.nodes[&id].disk.unhooked(|| read(log)))
+        self.read_log_under(None, id, at, read)
+    }
+
+    fn read_log_under<T>(
+        &self,
+        fault: Option<&ScrubFault>,
+        id: BrokerId,
+        at: TopicPartition,
+        read: impl FnOnce(&Log) -> T,
+    ) -> Option<T> {
+        let (log, node) = (self.process(id)?.partition(at)?.log(), &self.nodes[&id]);
+        Some(under(fault.filter(|_| !node.awaits_fault()), &node.disk, || read(log)))
     }
 }
 

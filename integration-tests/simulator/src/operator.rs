@@ -153,7 +153,7 @@ impl World {
         self.want_topics();
         self.adopt_renamed_topics();
         self.untaint();
-        self.scrub();
+        self.scrub()?;
         self.balance();
         self.count_avoided();
         if !self.faults {

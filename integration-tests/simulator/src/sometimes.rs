@@ -130,6 +130,11 @@ planted::listed! {
         InquiryFoundOutcome,
         /// A log was patched in place.
         DamageMended,
+        /// A read of a scrubber, or of a peer that it asked, failed or returned a flipped bit.
+        ScrubMisread,
+        PatchWriteFailed,
+        PatchSyncFailed,
+        PowerFailedInPatch,
         /// The table of a compacted log was checked just after a compaction, a copy or a start.
         TableCheckedInRun,
         /// That replica had not reached the end of the committed records.

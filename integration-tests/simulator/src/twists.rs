@@ -72,6 +72,8 @@ planted::listed! {
         LostForGood,
         /// After the healing, a bit flips in an old segment.
         BitsRot,
+        /// Bits flip in old segments during the faults. The scrubber's reads, writes and syncs fail, and so does the power while it mends.
+        ScrubsFail,
         /// A request for markers arrives seconds after its coordinator has given it up.
         LateMarkers,
         /// Producers give batches no timestamp, or one that is far in the past or the future.
@@ -102,6 +104,7 @@ impl Twist {
             Self::RashElections => [Fault::Blackout, Fault::Isolated, Fault::Kill].into_iter().for_each(add),
             Self::OutagesOverlap => [Fault::SiteKilled, Fault::SiteIsolated].into_iter().for_each(add),
             Self::SitesDestroyed => add(Fault::SiteKilled),
+            Self::ScrubsFail => plan.buggify |= Point::DamageIsMended.bit(),
             Self::EndsChecked => plan.load.consumers = plan.load.consumers.max(2),
             Self::LossyRecoveries => {
                 plan.recovery_percent = plan.recovery_percent.max(20);
@@ -129,7 +132,10 @@ impl Twist {
             _ => {}
         }
         // These strike only disks whose partitions all have other copies.
-        if matches!(self, Self::OpensFail | Self::StartsMisread | Self::LastWriteDamaged | Self::AnyFileDamaged) {
+        if matches!(
+            self,
+            Self::OpensFail | Self::StartsMisread | Self::LastWriteDamaged | Self::AnyFileDamaged | Self::ScrubsFail
+        ) {
             for topic in plan.topics.iter_mut().filter(|topic| topic.replicas > 0) {
                 topic.replicas = 3;
                 topic.configs.insert("min.insync.replicas".to_owned(), "2".to_owned());

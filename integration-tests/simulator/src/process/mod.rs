@@ -389,11 +389,12 @@ impl Process {
         self.core.io.mends = false;
     }
 
-    /// Writes a patch and syncs it. False: the log no longer takes it.
-    pub(super) fn mend(&mut self, at: TopicPartition, patch: log::Patch) -> bool {
+    /// Writes a patch and syncs it. False: the log no longer takes it, or the write has failed. Errors: the sync has failed.
+    pub(super) fn mend(&mut self, at: TopicPartition, patch: log::Patch) -> Result<bool, log::LogError> {
         let (reply, mut answer) = tokio::sync::oneshot::channel();
         self.core.on_repair_order(RepairOrder::Mend(at, patch, reply));
-        answer.try_recv().ok().and_then(Result::ok).flatten().is_some_and(|written| written.sync().is_ok())
+        let Some(written) = answer.try_recv().ok().and_then(Result::ok).flatten() else { return Ok(false) };
+        written.sync().map(|()| true)
     }
 
     /// Compacts a log at once, or takes one step and leaves the rest to later turns.
