@@ -1,4 +1,5 @@
-//! The idempotent producer of a core run. It has up to five batches of a partition in flight, and never gives one up.
+//! The idempotent producer of a core run. It has up to five batches of a partition in flight, and gives them up only after a
+//! final refusal.
 //!
 //! Each round stands for a new connection, on which it sends all unanswered batches of one partition in order. Like Kafka's
 //! clients, it numbers them by topic name, and so begins at 0 again when a topic was restored under another one.
@@ -12,12 +13,14 @@ use broker_replica::input::Acks;
 use protocol::error::ErrorCode;
 use protocol::ids::{LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::features::Feature;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Kafka's `max.in.flight.requests.per.connection`.
 const IN_FLIGHT_MAX: u64 = 5;
 /// No coordinator of a core run gives out so low an id.
 const PRODUCER_ID: i64 = 7;
+/// How long a batch may wait for the replicas.
+const PATIENCE_MS: Millis = 1_200;
 
 /// The unanswered batches of a partition, and the numbers of the next one.
 #[derive(Debug, Default)]
@@ -33,6 +36,15 @@ struct Window {
     /// It has begun at 0 again under a new name, and nothing is acknowledged yet. The leader refuses that as out of order if a batch for
     /// the old name has arrived after the rename.
     may_collide: bool,
+    /// The sequence numbers of the batches that have broken a rule in some attempt. A leader lets later batches pass those.
+    objected: BTreeSet<i32>,
+}
+
+impl Window {
+    /// Gives up the unanswered batches.
+    fn begin_next_epoch(&mut self) {
+        *self = Self { epoch: self.epoch + 1, renamed_below: self.renamed_below, ..Self::default() };
+    }
 }
 
 #[derive(Debug)]
@@ -41,6 +53,10 @@ struct Sent {
     batch: InTransaction,
     /// All earlier batches were acknowledged by then.
     was_oldest: bool,
+    /// An earlier attempt was committed by then.
+    was_committed: bool,
+    /// What the broker answers because of the topic's rules, unless it has the batch.
+    objection: Option<ErrorCode>,
 }
 
 #[derive(Debug, Default)]
@@ -74,8 +90,17 @@ impl World {
             }
             self.laws.observe(self.now, &Told::Asked { at, to: to.id, acks: Acks::All, values: &batch.values })?;
             (self.next_op, delay) = (self.next_op + 1, delay + self.rng.below(15));
-            self.idempotent.sent.insert(self.next_op, Sent { at, batch: batch.clone(), was_oldest: place == 0 });
-            let ask = Ask::Idempotent { batch, made_at: Some(made_at), patience: 1_200 };
+            let objection = self.process(to.id).and_then(|process| process.objection(at, &batch, made_at, self.now));
+            let was_committed = self.laws.was_committed(&batch.values);
+            let sent = Sent { at, batch: batch.clone(), was_oldest: place == 0, was_committed, objection };
+            self.idempotent.sent.insert(self.next_op, sent);
+            let ask = match objection {
+                Some(objection) => {
+                    self.idempotent.windows.entry(at).or_default().objected.insert(batch.sequence);
+                    Ask::BreakingRule { batch, made_at, patience: PATIENCE_MS, objection }
+                }
+                None => Ask::Idempotent { batch, made_at: Some(made_at), patience: PATIENCE_MS },
+            };
             self.to_broker(to.id, to.life, delay, ToBroker::Ask { op: self.next_op, at, ask });
         }
         Ok(())
@@ -131,7 +156,9 @@ impl World {
     }
 
     fn read_answers(&mut self) -> Result<(), String> {
-        for (Sent { at, batch, was_oldest }, answer) in std::mem::take(&mut self.idempotent.answers) {
+        for (Sent { at, batch, was_oldest, was_committed, objection }, answer) in
+            std::mem::take(&mut self.idempotent.answers)
+        {
             let (window, is_lost) = (self.idempotent.windows.entry(at).or_default(), self.rng.chance(10));
             if is_lost || window.batches.front().is_none_or(|(oldest, _)| *oldest != batch) {
                 continue;
@@ -141,13 +168,25 @@ impl World {
                     window.batches.pop_front();
                     (window.last_acked, window.may_collide) = (batch.values.last().copied(), false);
                     self.laws.tally.saw_if(!was_oldest, Sometimes::PipelinedBatchStored);
+                    self.laws.tally.saw_if(objection.is_some(), Sometimes::RetryRecognisedDespiteRule);
+                }
+                Answer::Refused(code) if objection == Some(code) => {
+                    let what = || format!("{at} has committed {batch:?}, and refuses its retry with {code:?}");
+                    holds(Law::RefusedNeverAppears, !was_committed || self.laws.may_have_lost(at), what)?;
+                    self.laws.tally.sometimes(match code {
+                        ErrorCode::CorruptMessage => Sometimes::BatchRefusedForKey,
+                        _ => Sometimes::BatchRefusedForTimestamp,
+                    });
+                    window.begin_next_epoch();
                 }
                 Answer::Refused(ErrorCode::OutOfOrderSequence) if was_oldest => {
                     let what = || format!("{at} refuses {batch:?} as out of order");
-                    let has_reason = window.may_collide || self.laws.may_have_lost_value(at, window.last_acked);
+                    let is_missing = !was_committed || self.laws.may_have_lost(at);
+                    let was_passed = is_missing && window.objected.contains(&batch.sequence);
+                    let has_reason =
+                        was_passed || window.may_collide || self.laws.may_have_lost_value(at, window.last_acked);
                     holds(Law::StoredOnceInOrder, has_reason, what)?;
-                    *window =
-                        Window { epoch: window.epoch + 1, renamed_below: window.renamed_below, ..Window::default() };
+                    window.begin_next_epoch();
                 }
                 _ => {}
             }

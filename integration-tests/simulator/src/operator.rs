@@ -167,6 +167,9 @@ impl World {
         if self.twists(Twist::PoliciesChange, 20) {
             self.change_policy();
         }
+        if self.twists(Twist::RulesBroken, 50) {
+            self.change_rule();
+        }
         if self.is_time_for(self.plan.load.moves_ms) {
             match self.rng.below(4) {
                 0 | 1 => self.request_move(),
@@ -234,6 +237,18 @@ impl World {
         }
         let value = *self.rng.one_of(&values);
         self.laws.tally.sometimes(Sometimes::PolicyChanged);
+        self.set_on_topic(&name, key, value.to_owned());
+    }
+
+    /// Changes how old a topic's records may be, or whether they need keys.
+    fn change_rule(&mut self) {
+        let name = self.rng.one_of(&self.plan.plain_topics()).name.clone();
+        let (key, values) = match name.as_str() {
+            name if name.starts_with("__") => return,
+            TABLE if self.rng.chance(70) => ("cleanup.policy", ["delete", "compact", "compact,delete"]),
+            _ => ("message.timestamp.before.max.ms", ["200", "1500", "3600000"]),
+        };
+        let value = *self.rng.one_of(&values);
         self.set_on_topic(&name, key, value.to_owned());
     }
 

@@ -60,6 +60,10 @@ planted::listed! {
         PowerFailedInStop,
         /// An idempotent producer's batch was acknowledged that it had sent behind an unanswered one.
         PipelinedBatchStored,
+        BatchRefusedForTimestamp,
+        BatchRefusedForKey,
+        /// A retry was acknowledged that broke a rule of its topic by then.
+        RetryRecognisedDespiteRule,
         FlushedTogether,
         DamageFound,
         FrozenBrokerWoke,

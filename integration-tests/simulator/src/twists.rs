@@ -33,6 +33,8 @@ planted::listed! {
         DisksStayFull,
         /// Synced topics change `flush.policy`, and the compacted one `cleanup.policy`.
         PoliciesChange,
+        /// The idempotent producer's records are too old or lack keys, under rules that change between its attempts.
+        RulesBroken,
         /// Deleted topics stay missing for a while, or are restored under another name.
         TopicsRenamed,
         /// The laws try a power failure after every flush.
@@ -119,6 +121,7 @@ impl Twist {
             }
             Self::HastyRecoveries => plan.recovery_percent = plan.recovery_percent.max(25),
             Self::LargeCluster => enlarge(plan),
+            Self::RulesBroken => plan.buggify |= Point::PipelinedBatches.bit(),
             Self::TwoRegions => {
                 plan.brokers
                     .iter_mut()

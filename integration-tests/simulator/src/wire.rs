@@ -66,6 +66,14 @@ pub(super) enum Ask {
         made_at: Option<Millis>,
         patience: Millis,
     },
+    /// The same for a batch in which the broker has found a record that breaks a rule of the topic.
+    BreakingRule {
+        batch: InTransaction,
+        made_at: Millis,
+        patience: Millis,
+        /// The answer, unless it is a retry of a stored batch.
+        objection: ErrorCode,
+    },
 }
 
 /// A batch of a producer that has an id.

@@ -341,6 +341,7 @@ impl World {
             is_linked: self.outside.is_some(),
             keeps_last_writes: !self.plan.twists.is_empty(),
             has_reserve: self.plan.twists.contains(&Twist::DisksFillUp),
+            breaks_rules: self.plan.twists.contains(&Twist::RulesBroken),
             lends: self.plan.twists.contains(&Twist::PartitionsLent),
             checks_ends: self.plan.twists.contains(&Twist::EndsChecked),
             misdates: self.plan.twists.contains(&Twist::WrongTimestamps),

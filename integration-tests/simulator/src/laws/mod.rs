@@ -129,6 +129,11 @@ impl Laws {
         self.values.numbered(values);
     }
 
+    /// Whether a batch of these values has ever been committed.
+    pub(super) fn was_committed(&self, values: &[u64]) -> bool {
+        values.iter().any(|value| self.values.was_committed(*value))
+    }
+
     /// Records one event, and checks the laws that it concerns.
     pub(super) fn observe(&mut self, now: Millis, told: &Told<'_>) -> Result<(), String> {
         match *told {

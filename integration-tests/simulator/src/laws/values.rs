@@ -31,6 +31,11 @@ impl Values {
         values.iter().for_each(|value| self.fates.entry(*value).or_default().is_numbered = true);
     }
 
+    /// Whether the value has ever been committed.
+    pub(super) fn was_committed(&self, value: u64) -> bool {
+        self.fates.get(&value).is_some_and(|fate| fate.committed)
+    }
+
     /// A partition has lost records, and has these values left.
     pub(super) fn forked(&mut self, at: TopicPartition, left: impl Iterator<Item = u64>) {
         let numbered = left.filter(|value| self.fates.get(value).is_some_and(|fate| fate.is_numbered));

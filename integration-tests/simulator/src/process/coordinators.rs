@@ -340,7 +340,7 @@ impl Process {
                 for (asker, batch) in before.into_iter().chain([(asker, batch)]) {
                     let values = values_of(&batch);
                     laws.observe(now, &Told::Asked { at, to: self.setup.id, acks: Acks::All, values: &values })?;
-                    let batch = Batch { bytes: batch, values, transaction: None, is_by_id: false };
+                    let batch = Batch { bytes: batch, values, transaction: None, is_by_id: false, objection: None };
                     self.produce(asker, at, (Acks::All, Some(epoch), patience), batch, now);
                 }
                 Ok(())

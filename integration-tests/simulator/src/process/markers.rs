@@ -167,7 +167,7 @@ impl Process {
             laws.observe(now, &Told::Asked { at, to: self.setup.id, acks: Acks::All, values: &values })?;
             // It may be answered with an earlier one, which another coordinator has sent: that has other bytes.
             let transaction = Some(TransactionBatch::Marker { marker, bumps_epoch });
-            let batch = Batch { bytes, values: Vec::new(), transaction, is_by_id: false };
+            let batch = Batch { bytes, values: Vec::new(), transaction, is_by_id: false, objection: None };
             self.produce(Asker::Marker(id), at, (Acks::All, None, MARKER_MS), batch, now);
         }
         Ok(())

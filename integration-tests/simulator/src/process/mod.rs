@@ -91,6 +91,8 @@ pub(super) struct Setup {
     pub(super) checks_ends: bool,
     /// Some batches have wrong timestamps.
     pub(super) misdates: bool,
+    /// The idempotent producer's batches are compared with the rules of their topics, and some lack keys.
+    pub(super) breaks_rules: bool,
 }
 
 /// Where the feed of this process comes from.

@@ -19,8 +19,12 @@ use broker_replica::producers::Sequence;
 use broker_replica::read::{FetchQuery, ReadRefusal, WireState};
 use broker_replica::transactions::TransactionBatch;
 use broker_replica::{Now, RoleName};
+use broker_requests::limits::DECOMPRESSED_BYTES_MAX;
 use bytes::Bytes;
-use protocol::batch::{BatchBuilder, Compression, Header, Limits, Record, RecordHeader, batches, set_transactional};
+use protocol::batch::{
+    BatchBuilder, Compression, Header, Limits, Record, RecordHeader, RecordRules, Violation, batches, check_records,
+    set_transactional,
+};
 use protocol::error::ErrorCode;
 use protocol::ids::{LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::batch::chain;
@@ -48,6 +52,8 @@ pub(super) struct Batch {
     pub(super) values: Vec<u64>,
     pub(super) transaction: Option<TransactionBatch>,
     pub(super) is_by_id: bool,
+    /// See [`Produce::objection`].
+    pub(super) objection: Option<ErrorCode>,
 }
 
 /// A request that the replica has and has not answered.
@@ -108,6 +114,9 @@ struct Read {
 /// A set of keys is in use for this many values, counted over all topics. That takes about as long as a long outage.
 const KEYS_LAST: u64 = 300;
 
+/// A producer that breaks rules leaves out the key of one record in so many.
+const KEYLESS_EVERY: u64 = 4;
+
 /// The number of bytes that are added to a value, so that segments fill. A topic with `retention.bytes` needs several.
 fn padding(value: u64, is_large: bool, has_retention: bool) -> usize {
     let varying = usize::try_from(value % 900).unwrap_or(0);
@@ -154,8 +163,13 @@ impl Process {
         self.show_values(op, at, &ask, now, laws)?;
         match ask {
             Ask::Produce { acks, epoch, values, patience } => {
-                let batch =
-                    Batch { bytes: self.batch(at, &values, None, now), values, transaction: None, is_by_id: false };
+                let batch = Batch {
+                    bytes: self.batch(at, &values, None, now),
+                    values,
+                    transaction: None,
+                    is_by_id: false,
+                    objection: None,
+                };
                 // The free-space check refuses this batch although there is room.
                 self.core.io.refuses = self.is(Point::NoRoomNow) && op.is_multiple_of(61);
                 self.produce(Asker::Client(op), at, (acks, epoch, patience), batch, now);
@@ -169,12 +183,17 @@ impl Process {
                     values: batch.values,
                     transaction,
                     is_by_id: false,
+                    objection: None,
                 };
                 self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
             }
             Ask::Idempotent { batch, made_at, patience } => {
-                let bytes = self.batch(at, &batch.values, Some((&batch, false)), made_at.unwrap_or(now));
-                let batch = Batch { bytes, values: batch.values, transaction: None, is_by_id: made_at.is_some() };
+                let batch = self.idempotent_batch(at, batch, made_at, now);
+                self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
+            }
+            Ask::BreakingRule { batch, made_at, patience, objection } => {
+                let batch =
+                    Batch { objection: Some(objection), ..self.idempotent_batch(at, batch, Some(made_at), now) };
                 self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
             }
             Ask::Confirm { producer, bumps_epoch } => {
@@ -191,6 +210,42 @@ impl Process {
             Ask::Offset { latest, epoch } => self.find_offset(op, at, latest, epoch, moment, laws),
         }
         Ok(())
+    }
+
+    fn idempotent_batch(
+        &self,
+        at: TopicPartition,
+        batch: InTransaction,
+        made_at: Option<Millis>,
+        now: Millis,
+    ) -> Batch {
+        let bytes = self.batch(at, &batch.values, Some((&batch, false)), made_at.unwrap_or(now));
+        Batch { bytes, values: batch.values, transaction: None, is_by_id: made_at.is_some(), objection: None }
+    }
+
+    /// Compares an idempotent producer's records with the rules of their topic, by this broker's image and clock.
+    pub(crate) fn objection(
+        &self,
+        at: TopicPartition,
+        batch: &InTransaction,
+        made_at: Millis,
+        now: Millis,
+    ) -> Option<ErrorCode> {
+        if !self.setup.breaks_rules {
+            return None;
+        }
+        let (config, time) = (self.image().topic_config(at.topic), self.wall(now));
+        let rules = RecordRules {
+            needs_key: config.compaction.is_some(),
+            earliest: time.earliest.saturating_sub_unsigned(config.timestamp_before_max_ms),
+            latest: time.latest.saturating_add_unsigned(config.timestamp_after_max_ms),
+        };
+        let bytes = self.batch(at, &batch.values, Some((batch, false)), made_at);
+        let header = Header::parse(&bytes).expect("it was built here");
+        let findings =
+            check_records(&bytes, &header, &rules, DECOMPRESSED_BYTES_MAX).expect("its records were built here");
+        let (_, violation) = findings.first_out_of_time.or(findings.violations.first().copied())?;
+        Some(if violation == Violation::NoKey { ErrorCode::CorruptMessage } else { ErrorCode::InvalidRequest })
     }
 
     fn read(
@@ -279,7 +334,7 @@ impl Process {
         asker: Asker,
         at: TopicPartition,
         (acks, leader_epoch, patience): (Acks, Option<LeaderEpoch>, Millis),
-        Batch { bytes: batch, values, transaction, is_by_id }: Batch,
+        Batch { bytes: batch, values, transaction, is_by_id, objection }: Batch,
         now: Millis,
     ) {
         let (moment, header) = (self.now(now), Header::parse(&batch).expect("it was built here"));
@@ -298,7 +353,7 @@ impl Process {
             sequence,
             append_time_ms,
             transaction,
-            objection: None,
+            objection,
         };
         self.core.produce(at, request, batch, moment);
     }
@@ -361,7 +416,15 @@ impl Process {
         let is_table =
             !self.setup.is_linked && self.image().topics.get(at.topic).is_some_and(|it| it.name.starts_with(TABLE));
         let time = values.first().filter(|_| self.setup.misdates).map_or(wall(now), |first| misdated(*first, now));
+        let may_lack_key = self.setup.breaks_rules && matches!(producer, Some((_, false)));
         for value in values {
+            // A retry has the same bytes, whatever the topic's policy is by then.
+            if may_lack_key && is_table && value.is_multiple_of(KEYLESS_EVERY) {
+                builder
+                    .push(time, None, Some(&value.to_be_bytes()[..]), &[])
+                    .expect("a value of a few bytes fits a batch");
+                continue;
+            }
             if is_table || config.compaction.is_some() {
                 push_keyed(&mut builder, *value, time);
                 continue;
