@@ -35,10 +35,11 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, Patterns, Terms, WiderRights};
 use protocol::metadata::names::{INTERNAL_TOPICS, OFFSETS_TOPIC};
 use protocol::metadata::topics::Topic;
-use protocol::rpc::access::{credential_wire, quota_wire};
+use protocol::rpc::access::{self as convert, credential_wire, quota_wire};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1::{self as admin, ConfigEntry};
 use protocol::rpc::pb::link::v1 as pb;
+use std::collections::BTreeSet;
 
 /// Who asks for a catalog.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -189,8 +190,12 @@ pub(crate) fn add_denials_for_mirror(
         true => Some(acl),
         false => any_acl_closes.then(|| exposure::closing_acl(acl.pattern)),
     };
-    let denials = image.access.authorizer.acls.iter().filter(is_about_copy).filter_map(denial);
-    catalog.acls.extend(denials.filter(|acl| !acls::concerns(terms, acl)).map(|acl| admin::Acl::from(&acl)));
+    let mut denials: BTreeSet<Acl> =
+        image.access.authorizer.acls.iter().filter(is_about_copy).filter_map(denial).collect();
+    for listed in catalog.acls.iter().filter_map(|acl| convert::acl(acl).ok()) {
+        denials.remove(&listed);
+    }
+    catalog.acls.extend(denials.iter().map(admin::Acl::from));
 }
 
 /// Where the clients of a link find this cluster.

@@ -286,8 +286,9 @@ fn a_deleted_copy_stays_closed_when_the_owner_takes_it_out_of_the_link() {
 
 #[test]
 fn an_open_copy_that_only_the_mirror_selects_is_closed_when_the_owner_closes_its_topic() {
-    let ours = Terms { excluded_topics: patterns(&["shop.a-local"]), ..terms() };
-    let theirs = Terms { excluded_topics: patterns(&["shop.a*"]), ..terms() };
+    // These users include the principal of closing ACLs.
+    let ours = Terms { excluded_topics: patterns(&["shop.a-local"]), users: patterns(&["s*"]), ..terms() };
+    let theirs = Terms { excluded_topics: patterns(&["shop.a*"]), ..ours.clone() };
     for closing in ["allow ann read topic shop.a", "allow ann read topic shop.a*", "deny shop-link all topic shop.a"] {
         let (mut source, mut mirror) = permissive_pair();
         mirror.set_link(LinkState::Mirroring, ours.clone());

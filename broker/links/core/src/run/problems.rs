@@ -228,7 +228,7 @@ fn of_unlinked_topics(list: &mut List, image: &MetadataImage) {
     names.truncate(FINDINGS_LISTED_MAX);
     let names = first_of(&names.join(", "), 1 + more);
     let message = format!("these topics match its patterns but are not copied, and no RPO holds for them: {names}");
-    let cure = "add them to the list of `seawall link alter {} --exclude-topics` here; to have them copied, then take them off it again";
+    let cure = "add them to the list of `seawall link alter {} --exclude-topics` here. To have them copied, save and delete the mirror's topics of those names, and take them off the list again";
     list.add("link-topic-unlinked", false, message, cure);
 }
 
@@ -262,7 +262,7 @@ fn of_passwords(role: &Role, list: &mut List, now: Now) {
     let mirror = role.mirror().filter(|_| list.link.state.copies());
     if let Some(names) = mirror.and_then(|mirror| mirror.following.extra_passwords.lasting(now)) {
         let message = format!("users of the link have passwords here that the owner does not list: {names}");
-        let cure = "remove them here with `seawall user remove`. If one is an administrator or the other cluster's login, allow it `alter` or `cluster-action` on the cluster by name";
+        let cure = "set a password at the owner if the user needs one. If it is an administrator or the other cluster's login, allow it `alter` or `cluster-action` on the cluster by name. Otherwise remove it here with `seawall user remove`";
         list.add("link-password-extra", false, message, cure);
     }
 }
