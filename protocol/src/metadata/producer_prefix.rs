@@ -21,6 +21,22 @@ use std::iter::successors;
 /// The bits between the prefix and the counter.
 const EPOCH_BITS: u32 = 20;
 const COUNTER_BITS: u32 = 32;
+/// What stands in place of the id of a cluster that is not known. It is stored, and no id has spaces.
+const UNKNOWN_CLUSTER: &str = "an unknown one in the backup of";
+
+impl KnownPrefix {
+    /// The `cluster` of a prefix that occurs only in the batches of a backup. It names the backed-up cluster, so that the unknown ones of
+    /// two backups do not pass for one.
+    pub fn unknown_cluster(backed_up: &str) -> String {
+        format!("{UNKNOWN_CLUSTER} {backed_up}")
+    }
+
+    /// What a message about a clash has to add after the names of the two clusters.
+    pub fn caveat(&self, other: &Self) -> &'static str {
+        let is_unknown = [self, other].iter().any(|one| one.cluster.starts_with(UNKNOWN_CLUSTER));
+        if is_unknown { " (unless they are the same)" } else { "" }
+    }
+}
 
 impl ClusterImage {
     /// The prefix of a producer id. None for a batch without a producer.

@@ -542,7 +542,7 @@ pub struct ProducerPrefixChosen {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct KnownPrefix {
-    /// Its id, as Kafka clients see it.
+    /// Its id, as Kafka clients see it, or [`Self::unknown_cluster`].
     pub cluster: String,
     pub prefix: u16,
 }

@@ -193,9 +193,10 @@ fn of_peer(image: &MetadataImage, terms: &Terms, peer: &Identity, allows_same_id
         Some((ours, theirs)) => (
             format!("prefix {}", ours.prefix),
             format!(
-                "the link can bring together producers of the clusters {} and {}, which may both have given out ids with this prefix. Before they use its topics, restart the producers of one, with new transactional ids",
+                "the link can bring together producers of the clusters {} and {}{}, which may both have given out ids with this prefix. Before they use its topics, restart the producers of one, with new transactional ids",
                 shown(&ours.cluster),
-                shown(&theirs.cluster)
+                shown(&theirs.cluster),
+                ours.caveat(&theirs)
             ),
         ),
         None if prefixes::may_be_incomplete(image, peer) => (
@@ -341,6 +342,20 @@ mod tests {
         assert!(refusal.message.contains("--allow-same-producer-ids"), "{refusal}");
         let accepting = CreateLinkRequest { allow_same_producer_ids: true, ..request("new", false) };
         judge(&mirror.image, &accepting, &inspected).expect("it is accepted");
+    }
+
+    #[test]
+    fn a_refusal_says_that_a_restored_prefix_of_unknown_origin_may_be_the_peers_own() {
+        use protocol::metadata::record::KnownPrefix;
+        let (source, mut mirror) = (source(), Cluster::new(2));
+        let prefix = source.image.cluster.producer_prefix();
+        mirror.image.cluster.known_prefixes =
+            vec![KnownPrefix { cluster: KnownPrefix::unknown_cluster("east"), prefix }];
+        let refusal =
+            judge(&mirror.image, &request("new", false), &inspected(&source, "new")).expect_err("it may be another's");
+        for text in ["an unknown one in the backup of east", "(unless they are the same)"] {
+            assert!(refusal.message.contains(text), "{refusal}");
+        }
     }
 
     #[test]

@@ -12,7 +12,8 @@ use super::choice::Found;
 use super::draft::Draft;
 use crate::goal::Goal;
 
-/// The prefixes that the producers of the backed-up cluster may have. One that occurs only in its batches counts as that cluster's own.
+/// The prefixes that the producers of the backed-up cluster may have. One that occurs only in its batches is of an unknown
+/// cluster: below `metadata.version` 9 a mirror does not remember its owner's.
 pub(super) fn brought(found: &Found, goal: &Goal) -> Vec<KnownPrefix> {
     if found.is_own {
         return Vec::new();
@@ -24,19 +25,20 @@ pub(super) fn brought(found: &Found, goal: &Goal) -> Vec<KnownPrefix> {
         .iter()
         .copied()
         .filter(|prefix| *prefix != catalog.producer_prefix && listed.iter().all(|known| known.prefix != *prefix));
-    let own = std::iter::once(catalog.producer_prefix).chain(unlisted).filter_map(|prefix| {
-        known_prefix(&wire::KnownPrefix { cluster_id: found.archive.history().cluster_id.clone(), prefix })
-    });
-    own.chain(listed.iter().filter_map(known_prefix)).collect()
+    let backed_up = &found.archive.history().cluster_id;
+    let own = wire::KnownPrefix { cluster_id: backed_up.clone(), prefix: catalog.producer_prefix };
+    let unknown =
+        unlisted.map(|prefix| wire::KnownPrefix { cluster_id: KnownPrefix::unknown_cluster(backed_up), prefix });
+    std::iter::once(own).chain(unknown).chain(listed.iter().cloned()).filter_map(|one| known_prefix(&one)).collect()
 }
 
 pub(super) fn warn_of_clash(draft: &mut Draft<'_>, brought: &[KnownPrefix]) {
     let Some((ours, theirs)) = draft.image.cluster.clash_with(brought) else { return };
     draft.report.warn(&format!(
-        "the clusters {} and {} may both have given out producer ids with prefix {}, so records can pass for retries and be lost; once \
+        "the clusters {} and {}{} may both have given out producer ids with prefix {}, so records can pass for retries and be lost; once \
          the restore has begun, restart the producers that have started in the first, with new transactional ids, before they use \
          the restored topics",
-        ours.cluster, theirs.cluster, ours.prefix
+        ours.cluster, theirs.cluster, ours.caveat(&theirs), ours.prefix
     ));
 }
 

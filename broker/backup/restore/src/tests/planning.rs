@@ -337,7 +337,17 @@ fn a_restored_cluster_knows_the_prefixes_of_the_backed_up_one_and_of_its_peers_a
     assert!(!warns(&world.restore(&whole()).unwrap(), "producer ids"));
     let known = world.image().cluster.other_prefixes();
     let known: Vec<_> = known.iter().map(|one| (one.cluster.as_str(), one.prefix)).collect();
-    assert_eq!(known, [("cluster", 7), ("cluster", 9), ("peer", 8)]);
+    assert_eq!(known, [("an unknown one in the backup of cluster", 9), ("cluster", 7), ("peer", 8)]);
+}
+
+#[test]
+fn a_restore_of_a_mirrors_backup_into_its_owner_does_not_blame_the_mirror_for_the_owners_prefix() {
+    let mut world = World::new(3);
+    let prefix = world.image().cluster.producer_prefix();
+    world.scribe.row(partition(1, 1)).copy.as_mut().unwrap().producer_prefixes = vec![prefix.into()];
+    world.round();
+    let text = "and an unknown one in the backup of cluster (unless they are the same)";
+    assert!(warns(&world.restore(&whole()).unwrap(), text));
 }
 
 #[test]
