@@ -5,6 +5,7 @@
 use protocol::cluster_id::kafka_form;
 use protocol::limits::KNOWN_PREFIXES_MAX;
 use protocol::metadata::record::KnownPrefix;
+use protocol::rpc::convert;
 use protocol::rpc::links::known_prefix;
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -32,7 +33,28 @@ pub(super) fn brought(found: &Found, goal: &Goal) -> Vec<KnownPrefix> {
     std::iter::once(own).chain(unknown).chain(listed.iter().cloned()).filter_map(|one| known_prefix(&one)).collect()
 }
 
-pub(super) fn warn_of_clash(draft: &mut Draft<'_>, brought: &[KnownPrefix]) {
+/// Whether another history than the present one was written under this cluster's id.
+fn has_same_id(draft: &Draft<'_>, found: &Found) -> bool {
+    !found.is_own && found.archive.history().cluster_id == kafka_form(draft.image.cluster.cluster_id)
+}
+
+/// Whether this cluster had one of the cut's topics when that was taken, and so was not formatted since. A whole restore keeps the ids of
+/// topics, but creates them anew.
+fn has_lived_through(draft: &Draft<'_>, found: &Found) -> bool {
+    let state = &found.chosen.state;
+    let mut here =
+        state.catalog().topics.iter().filter_map(|old| draft.image.topics.get(convert::topic_id(&old.id).ok()?));
+    here.any(|topic| topic.created_ms < state.head().time_ms)
+}
+
+pub(super) fn warn_of_clash(draft: &mut Draft<'_>, found: &Found, brought: &[KnownPrefix]) {
+    if has_same_id(draft, found) && !has_lived_through(draft, found) {
+        draft.report.warn(
+            "if this cluster was rebuilt with the id of the backed-up one, both may have given out the same producer ids, so records \
+             can pass for retries and be lost; once the restore has begun, restart the producers that have started in this one, with \
+             new transactional ids, before they use the restored topics",
+        );
+    }
     let Some((ours, theirs)) = draft.image.cluster.clash_with(brought) else { return };
     draft.report.warn(&format!(
         "the clusters {} and {}{} may both have given out producer ids with prefix {}, so records can pass for retries and be lost; once \
@@ -48,7 +70,7 @@ pub(super) fn to_leave(draft: &Draft<'_>, found: &Found, brought: &[KnownPrefix]
     let (mut cluster, mut prefixes) = (draft.image.cluster.clone(), Vec::new());
     let learned = cluster.prefixes_to_learn(brought.iter().cloned());
     cluster.known_prefixes.extend(learned);
-    let is_rebuilt = !found.is_own && found.archive.history().cluster_id == kafka_form(cluster.cluster_id);
+    let is_rebuilt = has_same_id(draft, found);
     let last = found.chosen.state.catalog().producer_prefix;
     let is_used =
         |prefix: u16| (is_rebuilt && u32::from(prefix) < last) || brought.iter().any(|known| known.prefix == prefix);

@@ -76,7 +76,7 @@ pub(super) async fn plan(
         room::check(draft, &free, &shown.iter().zip(largest).collect::<Vec<_>>())?;
     }
     let brought = prefixes::brought(found, &goal);
-    prefixes::warn_of_clash(draft, &brought);
+    prefixes::warn_of_clash(draft, found, &brought);
     let begin = BeginRestore {
         restore: Some((&restore).into()),
         topics: Vec::new(),

@@ -257,6 +257,24 @@ fn the_cut_is_pinned_or_the_operator_is_told() {
     assert!(!warns(&world.restore(&whole()).unwrap(), "not pinned"));
 }
 
+fn give_history_this_clusters_id(world: &World) {
+    let cluster_id = kafka_form(world.image().cluster.cluster_id);
+    let history = History { cluster_id, ..world.scribe.archive.history().clone() };
+    world.scribe.store.remove(&format!("{}/history", world.scribe.archive.id()));
+    block_on(Archive::create(world.scribe.store.clone(), keys(1), TestHost::new(3), history, true)).unwrap();
+}
+
+#[test]
+fn a_restore_warns_a_cluster_that_was_rebuilt_with_its_old_id_but_not_one_that_has_only_changed_its_history() {
+    let world = backed_up(3);
+    let is_warned = |request: RestoreBackupRequest| warns(&world.plan(&request).unwrap().response(), "was rebuilt");
+    assert!(!is_warned(whole()), "it has another id");
+    give_history_this_clusters_id(&world);
+    assert!(is_warned(whole()) && is_warned(topic("orders", "old")));
+    world.site.0.lock().create(id(1), "orders", 2);
+    assert!(!is_warned(topic("orders", "old")), "it had the topic at the time of the cut");
+}
+
 #[test]
 fn a_cluster_that_was_rebuilt_with_its_old_id_avoids_the_producer_ids_of_the_backup() {
     let mut last = World::new(3).image().cluster.producer_prefix();
@@ -264,10 +282,7 @@ fn a_cluster_that_was_rebuilt_with_its_old_id_avoids_the_producer_ids_of_the_bac
         let mut world = World::new(3);
         world.scribe.catalog.producer_prefix = last.into();
         world.round();
-        let cluster_id = kafka_form(world.image().cluster.cluster_id);
-        let history = History { cluster_id, ..world.scribe.archive.history().clone() };
-        world.scribe.store.remove(&format!("{}/history", world.scribe.archive.id()));
-        block_on(Archive::create(world.scribe.store.clone(), keys(1), TestHost::new(3), history, true)).unwrap();
+        give_history_this_clusters_id(&world);
         world.restore(&whole()).unwrap();
         let prefix = world.image().cluster.producer_prefix();
         assert!(prefix > last, "{prefix} after {last}");
