@@ -76,11 +76,17 @@ impl ClusterImage {
     }
 
     /// The prefixes that producers here may have besides the present one: those that the cluster has learned, and those that it has
-    /// passed. The latter follow from its id, so it knows them whichever release it ran then.
+    /// passed. The latter follow from its id, so it knows them whichever release it ran then. Nothing says which of them it has
+    /// skipped, or when broker epochs carried into them, so it names all that it may have had.
     pub fn other_prefixes(&self) -> BTreeSet<KnownPrefix> {
         let passed =
             self.row_from(self.derived(0, DERIVED_PREFIX_MAX)).take_while(|prefix| *prefix < self.base_prefix());
-        passed.map(|prefix| self.own(prefix)).chain(self.known_prefixes.iter().cloned()).collect()
+        let (present, carried) = (self.producer_prefix(), self.producer_prefix() - self.base_prefix());
+        let former = passed
+            .chain([self.base_prefix()])
+            .flat_map(|base| base..=base + carried)
+            .filter(|prefix| *prefix < present);
+        former.map(|prefix| self.own(prefix)).chain(self.known_prefixes.iter().cloned()).collect()
     }
 
     /// Two clusters with one prefix, whose producers would meet if those with the prefixes `theirs` came here. Two that both sides know
@@ -189,6 +195,15 @@ mod tests {
         let taken = image.next_prefix().expect("there is a higher one");
         image.known_prefixes.push(KnownPrefix { cluster: "a".to_owned(), prefix: taken });
         assert!(image.next_prefix() > Some(taken));
+    }
+
+    #[test]
+    fn a_prefix_that_broker_epochs_have_carried_the_cluster_out_of_is_still_named() {
+        let mut image = cluster(1, METADATA_VERSION_MAX);
+        let first = image.own(image.producer_prefix());
+        assert!(image.other_prefixes().is_empty());
+        image.last_broker_epoch = BrokerEpoch(1 << EPOCH_BITS);
+        assert_eq!(image.other_prefixes(), BTreeSet::from([first]));
     }
 
     #[test]
