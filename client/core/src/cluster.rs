@@ -291,6 +291,18 @@ impl Cluster {
         errors.find(|error| matches!(error, Error::AmbiguousTopic { .. })).map_or(Ok(()), Err)
     }
 
+    /// Looks up a group's topics before a link can lead the member to their namesakes, since it may not be given all of them until
+    /// then. It does not wait for a topic that is missing, and reports no failure: later refreshes ask for these names too.
+    pub(crate) async fn place_topics(&self, names: &[String]) {
+        let routes = self.routes();
+        if routes.has_home() || names.iter().all(|name| routes.topic(name).is_some()) {
+            return;
+        }
+        let now = self.0.clock.now();
+        self.0.topics.lock().extend(names.iter().map(|name| (name.clone(), now)));
+        tokio::time::timeout(self.routing_timeout(), self.refresh()).await.ok();
+    }
+
     /// Refuses an admin's change of a topic that has a namesake in another cluster of the bootstrap addresses. Silence refuses nothing.
     /// The answers are not kept, because an admin that knows the brokers tries their advertised addresses first, and may reach none.
     pub(crate) async fn refuse_namesake_afresh(&self, name: &str, deadline: Millis) -> Result<(), Error> {

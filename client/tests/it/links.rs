@@ -1,9 +1,11 @@
 //! Producers and consumers follow a cluster link to its owner. The two fake clusters copy nothing; tests put records where they need them.
 
+use crate::fake::groups::Member;
 use crate::fake::{Fake, Watched};
 use client::admin::wire::ResourceKind;
 use client::{
     Admin, ClientConfig, Compression, Consumer, ConsumerConfig, Error, Producer, ProducerConfig, ProducerRecord, Start,
+    Topics,
 };
 use protocol::batch::BatchBuilder;
 use protocol::error::ErrorCode;
@@ -175,9 +177,8 @@ async fn a_group_member_does_not_go_back_to_a_former_owner_while_the_new_one_is_
     assert_eq!(offsets, [1]);
 }
 
-/// East, west and a member of `group` that reads `t` and east's `local`. East is lost, and west has taken over the link, which has the
-/// group `g`. West has a `local` of its own.
-async fn member_after_failover(group: &str) -> (Watched, Watched, Consumer) {
+/// Like [`linked`], with the group `g` in the link and a record in `t`. Each cluster has a topic `local` in no link.
+async fn with_namesakes() -> (Watched, Watched) {
     let (east, west) = linked().await;
     for (cluster, is_mirror, peer) in [(&east, false, &west), (&west, true, &east)] {
         name_link(cluster, 1, is_mirror, peer);
@@ -186,6 +187,40 @@ async fn member_after_failover(group: &str) -> (Watched, Watched, Consumer) {
         cluster.world.lock().linked_group = Some("g");
         cluster.append("t", 0, &batch("before"));
     }
+    (east, west)
+}
+
+/// Gives both topics `local` one id, as if that had been excluded from the link.
+fn exclude_local(east: &Fake, west: &Fake) {
+    let id = east.world.lock().topics["local"].id;
+    west.world.lock().topics.get_mut("local").unwrap().id = id;
+}
+
+fn switch_over(from: &Fake, to: &Fake) {
+    redirect(from, to);
+    for (cluster, is_mirror, peer) in [(to, false, from), (from, true, to)] {
+        name_link(cluster, 2, is_mirror, peer);
+        set_role(cluster, 2, is_mirror);
+    }
+}
+
+/// Reads `t` until the member says that it goes on without `local`.
+async fn expect_local_left_behind(consumer: &mut Consumer) {
+    let report = async {
+        loop {
+            match consumer.recv().await {
+                Ok(record) => assert_eq!(&*record.topic, "t"),
+                Err(error) => return error,
+            }
+        }
+    };
+    let error = tokio::time::timeout(Duration::from_secs(10), report).await.expect("in time");
+    assert!(matches!(&error, Error::SpansClusters { topics, .. } if *topics == ["local"]), "{error}");
+}
+
+/// East, west and a member of `group` that reads `t` and east's `local`. East is lost, and west has taken over the link.
+async fn member_after_failover(group: &str) -> (Watched, Watched, Consumer) {
+    let (east, west) = with_namesakes().await;
     // So that the member begins at the owner.
     west.kill(1).await;
     let config = ConsumerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap();
@@ -216,16 +251,7 @@ async fn a_member_of_a_group_in_no_link_goes_on_committing_at_a_former_owner() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_of_a_linked_group_goes_on_at_the_new_owner_without_its_local_topic() {
     let (east, west, mut consumer) = member_after_failover("g").await;
-    let report = async {
-        loop {
-            match consumer.recv().await {
-                Ok(record) => assert_eq!(&*record.topic, "t"),
-                Err(error) => return error,
-            }
-        }
-    };
-    let error = tokio::time::timeout(Duration::from_secs(10), report).await.expect("in time");
-    assert!(matches!(&error, Error::SpansClusters { topics, .. } if *topics == ["local"]), "{error}");
+    expect_local_left_behind(&mut consumer).await;
 
     // East has not heard of the failover, and west's group has no offset.
     east.restart(1).await;
@@ -240,13 +266,34 @@ async fn a_member_of_a_linked_group_goes_on_at_the_new_owner_without_its_local_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_never_had_a_local_topic_does_not_read_its_namesake() {
+    let named = Topics::from(["t", "local", "missing"]);
+    for (topics, is_excluded) in [(named.clone(), false), (named, true), (Topics::Matching("t|local".into()), false)] {
+        let (east, west) = with_namesakes().await;
+        if is_excluded {
+            exclude_local(&east, &west);
+        }
+        west.append("local", 0, &batch("of the namesake"));
+        // Its name comes after any id, so it has the second turn, which is that of `local`.
+        let other = ("other".to_owned(), Member::default());
+        east.world.lock().coordinator.groups.entry("g".to_owned()).or_default().members.extend([other]);
+        let mut consumer = Consumer::new(ConsumerConfig::new(&east.bootstrap()).unwrap());
+        consumer.subscribe(topics, "g").await.unwrap();
+        assert_eq!(read(&mut consumer).await, (0, "before".to_owned()));
+        switch_over(&east, &west);
+        expect_local_left_behind(&mut consumer).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_coordinator_behind_an_alias_is_not_asked_for_its_routing_before_each_commit() {
     const COMMITS: u64 = 20;
     let (east, west) = linked().await;
     name_link(&east, 1, false, &west);
     let alias = east.bootstrap().replace("127.0.0.1", "localhost");
     let mut consumer = Consumer::new(ConsumerConfig::new(&alias).unwrap());
-    consumer.subscribe("t", "g").await.unwrap();
+    // With a name, it would know the advertised address before it joins.
+    consumer.subscribe(Topics::Matching("t".into()), "g").await.unwrap();
     for _ in 0..COMMITS {
         east.append("t", 0, &batch("next"));
         read(&mut consumer).await;

@@ -47,11 +47,11 @@ impl Routes {
     }
 
     /// Whether a new name is that of a topic in no link in the main cluster, and may mean that of another cluster. Once a group is
-    /// joined, its topics are those of its coordinator.
+    /// joined, its topics are those of its coordinator, unless that has left the only cluster of the bootstrap addresses.
     pub(crate) fn may_have_namesake(&self, name: &str) -> bool {
         !self.has_home
             && self.is_new_and_unlinked(name)
-            && !self.group_topics.contains(name)
+            && (!self.group_topics.contains(name) || (self.was_led_away() && self.lists_one_cluster()))
             && (self.main != FIRST || !self.possible_peers().is_empty())
     }
 

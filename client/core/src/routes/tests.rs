@@ -280,6 +280,18 @@ fn a_namesake_is_no_copy_even_if_it_has_kept_the_id_of_an_excluded_topic() {
 }
 
 #[test]
+fn a_member_that_was_led_away_means_the_local_topic_of_its_addresses_even_if_it_has_never_had_it() {
+    let mut routes = Routes { bootstrap: vec![broker_of(EAST)], ..member([]) };
+    hear(&mut routes, from(EAST).owns("dr", 1, WEST).topic("t", 7).with_group());
+    hear(&mut routes, west_after_failover().with_group());
+    hear(&mut routes, from(WEST).topic("local", 9).owns("dr", 2, EAST).topic("t", 7).with_group());
+    assert_eq!((routes.main(), routes.topic("local")), (1, None));
+    hear(&mut routes, from(EAST).topic("local", 4).mirrors("dr", 2, WEST).topic("t", 7).with_group());
+    routes.choose_namesake("local", true);
+    assert_eq!(Vec::from_iter(routes.left_behind()), ["local"]);
+}
+
+#[test]
 fn a_group_goes_on_at_a_former_owner_unless_the_lost_link_is_known_to_have_it() {
     for answers in [
         [east_with_local(), west_after_failover()],

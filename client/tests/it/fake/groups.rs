@@ -166,7 +166,9 @@ impl Groups for Node {
         let member_epoch = group.epoch;
         let Some(member) = group.members.get_mut(id) else { return Err(refusal(ErrorCode::UnknownMember)) };
         if let Some(wanted) = request.topics {
-            member.topics = wanted.names;
+            // The only patterns here are lists of names.
+            let matching = wanted.pattern.split_terminator('|').map(str::to_owned);
+            member.topics = wanted.names.into_iter().chain(matching).collect();
         }
         let topics = member.topics.clone();
         let partitions = world.partitions(&topics);

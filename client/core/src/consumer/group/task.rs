@@ -35,6 +35,7 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
     }
     shared.cluster.refuse_namesakes(topics.names()).await?;
     shared.cluster.edit_routes(|routes| routes.group_topics = topics.names().iter().cloned().collect());
+    shared.cluster.place_topics(topics.names()).await;
     let group = Arc::new(Group {
         name: name.to_owned(),
         topics,
