@@ -109,9 +109,10 @@ pub enum Error {
     #[error("a producer with a transactional.id writes in transactions only; begin one with Producer::transaction")]
     NoTransaction,
     /// A partition that the transaction has read from was reassigned to another member, which reads the same records again. Or its
-    /// topic was deleted, and may be restored. Or the transaction retries records that the consumer has rewound already.
+    /// topic was deleted and may be restored, or a link has taken the group away from it. Or the transaction retries records that the
+    /// consumer has rewound already.
     #[error(
-        "input of the transaction may be read again: its partition went to another member or was rewound, or its topic was deleted; read from the consumer to continue"
+        "input of the transaction may be read again: its partition went to another member or was rewound, or its topic was deleted or is not in the cluster of the group; read from the consumer to continue"
     )]
     InputLost,
     /// The transaction repeats one whose outcome was unknown, and which has turned out to be committed.

@@ -5,7 +5,7 @@ use crate::fake::{Fake, Watched};
 use client::admin::wire::ResourceKind;
 use client::{
     Admin, ClientConfig, Compression, Consumer, ConsumerConfig, Error, Producer, ProducerConfig, ProducerRecord, Start,
-    Topics,
+    Topics, TransactionError,
 };
 use protocol::batch::BatchBuilder;
 use protocol::error::ErrorCode;
@@ -283,6 +283,57 @@ async fn a_member_that_has_never_had_a_local_topic_does_not_read_its_namesake() 
         switch_over(&east, &west);
         expect_local_left_behind(&mut consumer).await;
     }
+}
+
+/// East, west and a member that has read a record each of `t` and east's `local`, which was once linked. West has then taken over the
+/// group with its members. No heartbeat tells the member of that.
+async fn imported_member(commits_automatically: &str) -> (Watched, Watched, Consumer) {
+    let (east, west) = with_namesakes().await;
+    exclude_local(&east, &west);
+    east.append("local", 0, &batch("before"));
+    east.world.lock().coordinator.heartbeat_ms = 600_000;
+    let config = ConsumerConfig::new(&east.bootstrap()).unwrap();
+    let mut consumer = Consumer::new(config.set("enable.auto.commit", commits_automatically).unwrap());
+    consumer.subscribe(["t", "local"], "g").await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(read(&mut consumer).await, (0, "before".to_owned()));
+    }
+    let members = east.world.lock().coordinator.groups["g"].members.clone();
+    west.world.lock().coordinator.groups.entry("g".to_owned()).or_default().members = members;
+    switch_over(&east, &west);
+    (east, west, consumer)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_at_the_new_owner_leaves_out_a_local_topic_and_says_so() {
+    let (_east, west, mut consumer) = imported_member("false").await;
+    assert_eq!(consumer.commit().await.unwrap_err().code(), Some(ErrorCode::UnknownMember));
+    west.append("t", 0, &batch("after"));
+    assert_eq!(read(&mut consumer).await, (1, "after".to_owned()));
+    consumer.commit().await.unwrap();
+    let world = west.world.lock();
+    assert_eq!(Vec::from_iter(&world.coordinator.groups["g"].offsets), [(&(world.topics["t"].id, 0), &2)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_automatic_commit_at_the_new_owner_leaves_out_a_local_topic() {
+    let (east, west, consumer) = imported_member("true").await;
+    let outcome = consumer.close().await;
+    let local = (east.world.lock().topics["local"].id, 0);
+    assert!(!west.world.lock().coordinator.groups["g"].offsets.contains_key(&local));
+    // On a slow machine, the timer has committed it before the switchover.
+    let is_stored = east.world.lock().coordinator.groups["g"].offsets.get(&local) == Some(&1);
+    assert!(outcome.is_err() || is_stored);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_with_input_from_a_local_topic_is_aborted_at_the_new_owner() {
+    let (_east, west, mut consumer) = imported_member("false").await;
+    let config = ProducerConfig::new(&west.bootstrap()).unwrap().set("transactional.id", "id").unwrap();
+    let mut producer = Producer::new(config);
+    let error = producer.transaction_from(&mut consumer).await.unwrap().commit().await.unwrap_err();
+    assert!(matches!(error, TransactionError::Aborted(Error::InputLost)), "{error}");
+    assert!(west.world.lock().coordinator.groups["g"].offsets.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

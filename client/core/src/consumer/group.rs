@@ -22,9 +22,11 @@ use protocol::rpc::convert::{uuid, uuid_bytes};
 use protocol::rpc::pb::groups::v1 as pb;
 use protocol::rpc::pb::txn::v1 as txn;
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::task::Waker;
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use transport::machine;
@@ -220,8 +222,18 @@ fn refused(request: &'static str, error: ApiError) -> Error {
 
 /// The error of a commit that comes too late. It has the code with which the coordinator would refuse it.
 pub(super) fn removed() -> Error {
-    let text = "the member was removed from the group before its records were committed, so they are read again";
+    let text = "the member was removed from the group before its records were committed, or a link has taken the group away \
+                from their topic, so they are read again";
     refused("commit", ApiError::new(ErrorCode::UnknownMember, text))
+}
+
+/// Keeps the topics that the group has left behind out of the next commit. The member may still own their partitions, because a
+/// takeover imports the members of a group.
+fn note_left_behind(shared: &ConsumerInner) {
+    let topics = shared.cluster.routes().left_behind();
+    let mut guard = shared.state.lock();
+    let state = &mut *guard;
+    state.group.progress.set_left_behind(&topics, &state.positions);
 }
 
 /// Groups partitions by topic, as requests list them.
@@ -285,6 +297,7 @@ impl Group {
     /// The offsets to commit, and a member epoch in which this member owned their partitions. The coordinator uses the epoch to
     /// reject the commit if a partition has been reassigned since. The error, which is retriable, says that an offset is still missing.
     fn uncommitted(&self, shared: &ConsumerInner, awaited: Awaited) -> (i32, Vec<OffsetToCommit>, Option<ApiError>) {
+        note_left_behind(shared);
         let member_epoch = self.epoch.load(Ordering::Acquire);
         let state = shared.state.lock();
         let unresolved = state.group.progress.unresolved(&state.positions, awaited).map(|Key { topic, partition }| {
@@ -310,10 +323,33 @@ impl Group {
                 sequence: self.sequence.fetch_add(1, Ordering::Relaxed),
             };
             shared.state.lock().group.progress.sending(some);
-            first_refusal(self.coordinator.ask(&request, Node::commit).await?.refused)?;
+            first_refusal(self.send_offsets(shared, some, &request, Node::commit).await?.refused)?;
             shared.state.lock().group.progress.committed(some);
         }
         Ok(())
+    }
+
+    /// Sends a request with these offsets, unless the group has left one of their topics behind since they were chosen. The search for
+    /// the coordinator can itself move the group, so that is checked last. The error is retriable.
+    async fn send_offsets<Q: Clone, A, F: Future<Output = Result<A, ApiError>>>(
+        &self,
+        shared: &ConsumerInner,
+        offsets: &[OffsetToCommit],
+        request: &Q,
+        call: impl Fn(Node, Q, Duration) -> F,
+    ) -> Result<A, ApiError> {
+        let checked = move |node: Node, request: Q, within: Duration| {
+            let left_behind = shared.cluster.routes().left_behind();
+            let may_send = offsets.iter().all(|done| !left_behind.contains(&*done.key.topic));
+            let answer = may_send.then(|| call(node, request, within));
+            async move {
+                match answer {
+                    Some(answer) => answer.await,
+                    None => Err(ApiError::new(ErrorCode::LinkClosed, "the group has moved to another cluster")),
+                }
+            }
+        };
+        self.coordinator.ask(request, checked).await
     }
 
     /// Adds the offsets of the processed records to a transaction, and returns them. They take effect when it commits. The inner
@@ -328,6 +364,7 @@ impl Group {
             return Ok(Err(Error::InputCommitted));
         }
         let member_epoch = self.epoch.load(Ordering::Acquire);
+        note_left_behind(shared);
         let replays = {
             let state = shared.state.lock();
             state.group.progress.replays(&state.positions)
@@ -355,7 +392,7 @@ impl Group {
                 offsets: some.iter().map(offset).collect(),
                 sequence: self.sequence.fetch_add(1, Ordering::Relaxed),
             };
-            let answer = self.coordinator.ask(&request, Node::commit_offsets).await;
+            let answer = self.send_offsets(shared, some, &request, Node::commit_offsets).await;
             let answer = answer.inspect_err(|_| self.late_offsets.add(some, producer))?;
             // A deleted topic can be restored. Without their offsets, its records would then be processed a second time.
             if first_refusal(answer.refused)? {
@@ -392,6 +429,7 @@ impl Group {
     /// The automatic commit before these partitions go to other members. Its failure can only repeat records, unless it had a seek to
     /// commit. Even a successful one leaves out a seek whose lookup was refused, or that goes past the record in progress.
     async fn commit_before_handover(&self, shared: &ConsumerInner, keys: &[Key]) -> Result<(), Error> {
+        note_left_behind(shared);
         shared.state.lock().group.progress.seal(keys);
         if !shared.config.auto_commit {
             return Ok(());
@@ -409,6 +447,7 @@ impl Group {
         for key in state.group.progress.take_uncommitted_seeks(&state.positions) {
             let cause = match state.positions.error(&key).or(failure) {
                 Some(error) => error.to_string(),
+                None if state.group.progress.is_left_behind(&key) => "the group is in another cluster".to_owned(),
                 None if state.positions.position(&key).is_none() => "its offset was not found".to_owned(),
                 None => "an earlier record was not processed yet".to_owned(),
             };

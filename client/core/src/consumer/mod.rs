@@ -140,6 +140,7 @@ impl Consumer {
     ///
     /// Errors: [`Error::NoGroup`]; no success within `request.timeout.ms`; the code `UnknownMember` if the member was removed from the
     /// group with uncommitted records, even if it has rejoined. Those records are read again. Keep reading, and commits succeed again.
+    /// The same code says that a link has taken the group away from a topic with uncommitted records. The other topics are committed.
     pub async fn commit(&self) -> Result<(), Error> {
         let group = self.begin_commit().ok_or(Error::NoGroup)?;
         let outcome = group.commit(&self.shared, Awaited::All).await;

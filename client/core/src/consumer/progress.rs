@@ -32,6 +32,8 @@ struct Owned {
     seek_target: Option<u64>,
     /// The last commit of the partition has begun, and could miss a further seek.
     is_sealed: bool,
+    /// A link has taken the group to a cluster without a copy of the topic, so no offset can be committed.
+    is_left_behind: bool,
     input: Input,
     /// The number of the rewind that the partition waits for. Nothing is committed for it meanwhile.
     rewind: Option<u64>,
@@ -46,6 +48,10 @@ impl Owned {
             None => self.forget_offer(),
         }
         self.first.is_some()
+    }
+
+    fn is_committable(&self) -> bool {
+        self.rewind.is_none() && !self.is_left_behind
     }
 
     /// Whether the group is known to be where the latest seek has led, which then needs no commit.
@@ -69,7 +75,7 @@ struct Input {
     read: bool,
 }
 
-/// What was left uncommitted when the member was removed from its group.
+/// What was left uncommitted when the member was removed from its group, or the group left a topic behind.
 #[derive(Debug, Default)]
 struct Removal {
     /// The position in each partition, until the group is known to have got there.
@@ -81,6 +87,16 @@ struct Removal {
 }
 
 impl Removal {
+    /// Notes the records or the seek that will not be committed in a partition, if there are any.
+    fn add(&mut self, key: &Key, owned: &Owned, positions: &Positions) {
+        let end = positions.position(key).unwrap_or(u64::MAX);
+        if (owned.input.held || owned.is_sought) && owned.committed != Some(end) {
+            let known = self.ends.entry(key.clone()).or_default();
+            *known = end.max(*known);
+            (self.is_recent, self.is_reported) = (true, false);
+        }
+    }
+
     fn committed(&mut self, key: &Key, offset: u64) {
         if self.ends.get(key).is_some_and(|end| *end <= offset) {
             self.ends.remove(key);
@@ -156,15 +172,24 @@ impl Progress {
     /// Removes all partitions, because the member is no longer in the group.
     pub(super) fn end_all(&mut self, positions: &mut Positions) {
         for key in self.keys() {
-            let (owned, end) = (&self.owned[&key], positions.position(&key).unwrap_or(u64::MAX));
-            if (owned.input.held || owned.is_sought) && owned.committed != Some(end) {
-                let known = self.removal.ends.entry(key.clone()).or_default();
-                *known = end.max(*known);
-                (self.removal.is_recent, self.removal.is_reported) = (true, false);
-            }
+            self.removal.add(&key, &self.owned[&key], positions);
             positions.remove(&key);
             self.end(&key);
         }
+    }
+
+    /// Names all topics of which the group's cluster has no copy. Commits leave them out, and report that as they do a removal.
+    pub(super) fn set_left_behind(&mut self, topics: &BTreeSet<String>, positions: &Positions) {
+        for (key, owned) in &mut self.owned {
+            owned.is_left_behind = topics.contains(&*key.topic);
+            if owned.is_left_behind {
+                self.removal.add(key, owned, positions);
+            }
+        }
+    }
+
+    pub(super) fn is_left_behind(&self, key: &Key) -> bool {
+        self.owned.get(key).is_some_and(|owned| owned.is_left_behind)
     }
 
     /// Whether a removal from the group has left records uncommitted. That stays so until the application reads again.
@@ -335,7 +360,7 @@ impl Progress {
 
     /// What a commit of this partition would say now. It never goes past the record in progress, even after a seek.
     fn processed(&self, key: &Key, owned: &Owned, positions: &Positions) -> Option<OffsetToCommit> {
-        let mut reached = positions.reached(key).filter(|_| owned.rewind.is_none())?;
+        let mut reached = positions.reached(key).filter(|_| owned.is_committable())?;
         let mut seek = owned.open_seek;
         if let Some((_, offset)) =
             self.unprocessed().filter(|(partition, offset)| partition == key && *offset < reached.offset)
@@ -358,7 +383,7 @@ impl Progress {
             // After the last commit has begun, no seek can follow an error, so it makes no difference whether that was read.
             let is_stopped = positions.is_stopped(key) || (owned.is_sealed && positions.error(key).is_some());
             let is_due = if is_stopped { has_input && self.in_transaction } else { has_input || owned.is_sought };
-            is_due && owned.rewind.is_none() && positions.marks(key).is_some() && positions.position(key).is_none()
+            is_due && owned.is_committable() && positions.marks(key).is_some() && positions.position(key).is_none()
         };
         self.owned
             .iter()
@@ -393,7 +418,8 @@ impl Progress {
 
     /// Whether some input is read again even if the open transaction commits.
     pub(super) fn has_lost_input(&self) -> bool {
-        self.lost.held || self.lost.read
+        let is_lost = |owned: &Owned| owned.is_left_behind && (owned.input.held || owned.input.read);
+        self.lost.held || self.lost.read || self.owned.values().any(is_lost)
     }
 
     /// Whether the application still holds input of a transaction that has failed.
@@ -405,7 +431,7 @@ impl Progress {
     /// not tell whether the transaction was committed.
     pub(super) fn replays(&self, positions: &Positions) -> Vec<OffsetToCommit> {
         let replay = |(key, owned): (&Key, &Owned)| {
-            let offset = owned.first.filter(|_| owned.is_sought && owned.rewind.is_none())?;
+            let offset = owned.first.filter(|_| owned.is_sought && owned.is_committable())?;
             let is_ambiguous = owned.committed.is_none() || owned.committed == positions.position(key);
             let reached = Reached { offset, epoch: None };
             is_ambiguous.then(|| OffsetToCommit {
@@ -575,6 +601,46 @@ mod tests {
         progress.begin_transaction();
         progress.end_transaction(true, &mut positions);
         assert!(progress.rewinding().1.is_empty());
+    }
+
+    /// A member that owns a partition of `t` and one of `local`, which is returned. Both are three records past their commits.
+    fn with_local() -> (Progress, Positions, Key) {
+        let (mut progress, mut positions) = (Progress::default(), Positions::new(settings(), 1));
+        let local = Key { topic: "local".into(), partition: 1 };
+        for key in [key(0), local.clone()] {
+            positions.resume(key.clone(), Reached { offset: 8, epoch: None });
+            progress.begin(key, Uuid::nil(), Some(5));
+        }
+        (progress, positions, local)
+    }
+
+    #[test]
+    fn records_of_a_topic_that_is_left_behind_fail_a_commit_even_after_their_partition_is_released() {
+        let (mut progress, mut positions, local) = with_local();
+        progress.delivered(Some((local.clone(), 7)));
+        progress.delivered(None);
+        progress.set_left_behind(&["local".to_owned()].into(), &positions);
+        assert_eq!(offsets(&progress, &positions), [(0, 8)]);
+        progress.end(&local);
+        progress.settle(&positions);
+        assert!(progress.report_removal());
+        progress.begin_read(&mut positions);
+        assert!(!progress.report_removal());
+    }
+
+    #[test]
+    fn a_topic_that_is_left_behind_fails_only_a_transaction_that_has_read_it_and_only_until_the_group_returns() {
+        let (mut progress, positions, local) = with_local();
+        progress.begin_transaction();
+        progress.delivered(Some((key(0), 7)));
+        progress.set_left_behind(&["local".to_owned()].into(), &positions);
+        assert!(!progress.has_lost_input());
+        progress.delivered(Some((local, 7)));
+        progress.delivered(None);
+        assert!(progress.has_lost_input());
+        progress.set_left_behind(&BTreeSet::new(), &positions);
+        assert!(!progress.has_lost_input());
+        assert_eq!(offsets(&progress, &positions), [(1, 8), (0, 8)]);
     }
 
     fn at(offset: u64) -> Option<Reached> {

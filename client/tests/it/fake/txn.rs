@@ -97,6 +97,7 @@ impl Txn for Node {
     ) -> Result<Response<CommitOffsetsResponse>, Status> {
         let request = request.into_inner();
         let mut world = self.fake.world.lock();
+        world.writable()?;
         let known = world.known(self.id, &request.transactional_id)?;
         if request.producer != Some(known.producer) {
             return Err(refusal(ErrorCode::ProducerFenced));
