@@ -142,7 +142,7 @@ pub struct Create {
     /// Accept that this cluster's own ACLs or settings allow what the source refuses
     #[arg(long)]
     allow_wider_access: bool,
-    /// Accept that the two clusters, or peers that they have had, have given out the same producer ids
+    /// Accept that producers of the two clusters, of their past or present peers, or of backups that they have restored may have the same ids, or that a cluster knows too many prefixes of such ids to tell
     #[arg(long)]
     allow_same_producer_ids: bool,
     /// Only check; exits with 3 if the link could not be created
