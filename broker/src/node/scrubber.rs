@@ -171,6 +171,10 @@ impl Scrubber {
     fn step(&self, at: TopicPartition, scrub: &mut Scrub) -> Result<Scrubbed, LogError> {
         let step = scrub.step().inspect(|scrubbed| self.known.note_scrubbed(scrubbed.bytes));
         step.inspect_err(|error| {
+            if error.is_fatal() {
+                self.halt.halt(&Fatal::Disk(error.to_string()));
+                return;
+            }
             tracing::warn!(partition = %at, %error, "a segment cannot be checked now");
             self.known.note_unreadable(at, error);
         })
@@ -264,33 +268,39 @@ impl Scrubber {
         if shard.repair(|reply| RepairOrder::Has(at, flaw.clone(), reply)).await != Some(true) {
             return Outcome::Outdated;
         }
-        match self.write_patch(at, flaw).await {
+        let found = self.find_patch(at, flaw).await;
+        // Once the page cache has the patch, only this list tells the next process that the disk may lack it.
+        let is_news = self.known.note_unmended(at, damage);
+        self.save();
+        let written = match found {
+            Ok((patch, from)) => self.write_patch(at, patch).await.map(|()| from),
+            Err(why) => Err(why),
+        };
+        match written {
             Ok(from) => {
                 tracing::warn!(partition = %at, %damage, from, "damage was found and mended; check the disk");
                 self.known.note_mended(damage);
+                self.save();
                 Outcome::Mended
             }
             Err(why) => {
-                if self.known.note_unmended(at, damage) {
+                if is_news {
                     tracing::error!(partition = %at, %damage, why, "damage was found, and cannot be mended now");
-                    self.save();
                 }
                 Outcome::Unmended
             }
         }
     }
 
-    /// Returns where the patch is from.
-    async fn write_patch(&self, at: TopicPartition, flaw: &Flaw) -> Result<String, String> {
-        let (patch, source) = self.find_patch(at, flaw).await?;
+    async fn write_patch(&self, at: TopicPartition, patch: Patch) -> Result<(), String> {
         let written = self.shards.of(at).repair(|reply| RepairOrder::Mend(at, patch, reply)).await;
         let written = written.transpose().map_err(|error| error.to_string())?.flatten();
         let synced = written.ok_or("the log is changing")?.sync().map_err(|error| error.to_string());
-        // The page cache would go on showing a patch that the disk lacks.
-        synced.inspect_err(|error| self.halt.halt(&Fatal::Disk(error.clone())))?;
-        Ok(source)
+        // Appends to the same file may be lost with the patch.
+        synced.inspect_err(|error| self.halt.halt(&Fatal::Disk(error.clone())))
     }
 
+    /// Also returns where the patch is from.
     async fn find_patch(&self, at: TopicPartition, flaw: &Flaw) -> Result<(Patch, String), String> {
         let Some(needs) = flaw.needs() else {
             let patch = flaw.patch(Vec::new()).ok_or("the segment or its index is gone")?;

@@ -2,6 +2,9 @@
 //!
 //! The index has the chain hash at each of its entries, so every *stretch* between two of them is checked by itself. A scrub may run
 //! after its segment was truncated, replaced or deleted. What it finds counts only if [`Log::has`] says so afterwards.
+//!
+//! Only the disk can show that known damage is gone. The page cache goes on serving a patch whose sync or write-back has failed, also
+//! to the next process.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -13,7 +16,7 @@ use super::shared::SharedLogState;
 use crate::error::{Damage, LogError};
 use crate::limits::{SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
 use crate::segment::{ChainPoint, EndMark, Identity, SegmentIndex, identity_of, marks_of, segment_base, segment_path};
-use crate::storage::{Storage, StorageFile, read_up_to};
+use crate::storage::{Storage, StorageFile, if_exists, read_up_to};
 
 /// The check of one segment. `Send`; run its steps on a thread that may wait.
 #[derive(Debug)]
@@ -35,6 +38,8 @@ pub struct Scrub {
     position: u64,
     /// It does not [go back](Self::resume) to a flaw before this byte.
     resumes_from: u64,
+    /// A byte that was found damaged, until the segment has been dropped from the page cache.
+    suspect: Option<u64>,
 }
 
 /// The result of one step.
@@ -52,11 +57,14 @@ impl Log {
         self.scrub_segment(active.or_else(|| Some(*self.frozen.range(..=from).next_back()?.0))?, 0)
     }
 
-    /// Begins where a read has found damage. None if that is not in a segment which the log still has.
+    /// Begins where damage was found. None if that is not in a segment which the log still has.
+    ///
+    /// The first step that does not find it there syncs the segment, drops it from the page cache, and reads again.
     pub fn scrub_around(&self, damage: &Damage) -> Option<Scrub> {
         let base = segment_base(damage.file.file_name()?.to_str()?, "log")?;
         // A wrong chain hash is reported at the end of its stretch.
-        self.scrub_segment(base, damage.position.saturating_sub(1))
+        let scrub = self.scrub_segment(base, damage.position.saturating_sub(1))?;
+        Some(Scrub { suspect: Some(damage.position), ..scrub })
     }
 
     fn scrub_segment(&self, base: u64, position: u64) -> Option<Scrub> {
@@ -83,6 +91,7 @@ impl Log {
             checks_header: is_finalized && position < SEGMENT_HEADER_BYTES,
             position,
             resumes_from: 0,
+            suspect: None,
         })
     }
 }
@@ -111,14 +120,41 @@ impl Scrub {
     pub fn resume(&mut self, outdated: &Flaw, fresh: Option<Scrub>) {
         let place = outdated.damage.position;
         match fresh {
-            Some(fresh) if place >= self.resumes_from => *self = Self { resumes_from: place + 1, ..fresh },
+            Some(fresh) if place >= self.resumes_from => {
+                *self = Self { resumes_from: place + 1, suspect: None, ..fresh }
+            }
             Some(_) => {}
             None => self.position = self.mark.end,
         }
     }
 
-    /// Checks about a megabyte, up to the end of the first damage in it. Errors: a file cannot be opened now.
+    /// Checks about a megabyte, up to the end of the first damage in it. Errors: a file cannot be opened now, and
+    /// [fatal](LogError::is_fatal) ones after [`Log::scrub_around`].
     pub fn step(&mut self) -> Result<Scrubbed, LogError> {
+        let before = (self.position, self.checks_header);
+        let cached = self.read_next()?;
+        if self.suspect.is_none_or(|position| cached.flaw.as_ref().is_some_and(|flaw| flaw.covers(position))) {
+            return Ok(cached);
+        }
+        (self.position, self.checks_header) = before;
+        self.drop_cache()?;
+        self.suspect = None;
+        self.read_next()
+    }
+
+    /// Syncs first, because a patch that nobody has synced would stay in the cache, and its write-back can still fail.
+    fn drop_cache(&self) -> Result<(), LogError> {
+        let path = segment_path(&self.dir, self.identity.base);
+        let Some(file) = if_exists(self.storage.open(&path)).map_err(LogError::read(&path))? else { return Ok(()) };
+        file.sync().map_err(LogError::io("sync", &path))?;
+        // If a flush has failed, the next start needs the cache to write those batches again.
+        if let Some(log) = self.log.upgrade() {
+            log.check()?;
+        }
+        file.drop_cache().map_err(LogError::read(&path))
+    }
+
+    fn read_next(&mut self) -> Result<Scrubbed, LogError> {
         let (file, index) = match self.open() {
             Err(LogError::Damaged(damage)) => {
                 self.position = self.mark.end;

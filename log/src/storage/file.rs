@@ -361,6 +361,11 @@ impl StorageFile for RealFile {
         is_cached.unwrap_or(true)
     }
 
+    fn drop_cache(&self) -> io::Result<()> {
+        // The whole file, because Linux keeps a large folio that a range covers only in part.
+        self.with(|fd| Ok(fs::fadvise(fd, 0, None, fs::Advice::DontNeed)?))
+    }
+
     fn sync(&self) -> io::Result<()> {
         let covered = self.changes.load(Ordering::SeqCst);
         // A closed file has nothing to sync, and is not opened for it.

@@ -212,6 +212,11 @@ impl MemStorage {
         Ok(self.file(path)?.lock().seen().to_vec())
     }
 
+    /// Contents of a file after a power failure that keeps none of its unsynced changes.
+    pub fn durable_contents(&self, path: &Path) -> io::Result<Vec<u8>> {
+        Ok(self.file(path)?.lock().durable().to_vec())
+    }
+
     /// Replaces the contents of a file, durably, without any call: damage for tests.
     pub fn damage(&self, path: &Path, contents: Vec<u8>) -> io::Result<()> {
         let file = self.file(path)?;
@@ -484,6 +489,12 @@ impl StorageFile for MemFile {
 
     fn is_cached(&self, range: Range<u64>) -> bool {
         self.disk.inner.page_cache.lock().as_ref().is_none_or(|cache| cache.has(&self.path, range))
+    }
+
+    fn drop_cache(&self) -> io::Result<()> {
+        self.check_open()?;
+        self.inode.lock().drop_cache();
+        Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -118,6 +118,10 @@ pub trait StorageFile: Send + Sync + Debug {
     fn is_cached(&self, _range: Range<u64>) -> bool {
         true
     }
+    /// Evicts the file's clean pages from the page cache, so that reads show what the disk has. That differs after a failed sync.
+    fn drop_cache(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// Makes contents and length durable (fdatasync). Never repeat it after an error: Linux has marked the lost pages
     /// as clean, and the next call succeeds without writing them.
     fn sync(&self) -> io::Result<()>;

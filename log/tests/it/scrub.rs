@@ -1,6 +1,8 @@
 //! Scrubs find damage, and patches bring back exactly the bytes that were there.
 
-use log::storage::memory::MemStorage;
+use std::io;
+
+use log::storage::memory::{Call, Fault, MemStorage, Op};
 use log::storage::{Storage, remove_tree};
 use log::{Flaw, Log, LogConfig, LogError, Scrub};
 
@@ -112,6 +114,72 @@ fn a_damaged_header_is_written_again_before_a_start_needs_it() {
     drop(log);
     crash(&disk, 1);
     assert_eq!(read_all(&open(&disk, config(40_000)).0), read_all(&source));
+}
+
+fn fail_syncs(disk: &MemStorage) {
+    disk.set_hook(Some(Box::new(|call: &Call<'_>| {
+        (call.op == Op::Sync).then(|| Fault::Fail(io::Error::other("the disk is dying")))
+    })));
+}
+
+/// Damages this byte of a closed segment, and restarts on the same boot with a patch that only the page cache has.
+fn restarted_with_cached_patch(position: u64, sync_fails: bool) -> (MemStorage, Log, Flaw) {
+    let ((disk, mut log), (_, source)) = (written(40_000, 0), written(40_000, 0));
+    flip(&disk, 0, position);
+    let flaw = flaws(&log).remove(0);
+    let patch = flaw.patch(copy_for(&flaw, &source)).expect("they are the same batches");
+    let unsynced = log.mend(patch).expect("write").expect("the log is unchanged");
+    if sync_fails {
+        fail_syncs(&disk);
+        unsynced.sync().expect_err("the disk is dying");
+    }
+    disk.kill_process();
+    drop(log);
+    let (log, _) = open(&disk, config(40_000));
+    assert!(flaws(&log).is_empty(), "the page cache has the patch");
+    (disk, log, flaw)
+}
+
+fn look_again(log: &Log, flaw: &Flaw) -> Result<Option<Flaw>, LogError> {
+    log.scrub_around(&flaw.damage).expect("it has the segment").step().map(|scrubbed| scrubbed.flaw)
+}
+
+fn assert_sound_after_power_failure(disk: &MemStorage, log: Log) {
+    disk.crash(&mut || false);
+    drop(log);
+    assert!(flaws(&open(disk, config(40_000)).0).is_empty());
+}
+
+#[test]
+fn a_patch_whose_sync_has_failed_does_not_hide_the_damage_from_the_next_process() {
+    for position in [20, 9_000] {
+        let (disk, mut log, flaw) = restarted_with_cached_patch(position, true);
+        let again = look_again(&log, &flaw).expect("step").expect("the disk is still damaged");
+        mend(&mut log, &again, &written(40_000, 0).1);
+        assert_sound_after_power_failure(&disk, log);
+    }
+}
+
+#[test]
+fn a_patch_that_a_killed_process_has_not_synced_counts_only_once_it_is_durable() {
+    for position in [20, 9_000] {
+        let (disk, log, flaw) = restarted_with_cached_patch(position, false);
+        assert!(look_again(&log, &flaw).expect("step").is_none());
+        assert_sound_after_power_failure(&disk, log);
+
+        let (disk, log, flaw) = restarted_with_cached_patch(position, false);
+        fail_syncs(&disk);
+        assert!(look_again(&log, &flaw).is_err_and(|error| error.is_fatal()));
+    }
+}
+
+#[test]
+fn neither_a_regular_scrub_nor_a_look_at_lasting_damage_syncs() {
+    let (disk, log) = written(40_000, 0);
+    flip(&disk, 0, 9_000);
+    fail_syncs(&disk);
+    let flaw = flaws(&log).remove(0);
+    assert!(look_again(&log, &flaw).expect("step").is_some());
 }
 
 /// Finishes a scrub as a broker does, and returns the positions of the flaws that count.

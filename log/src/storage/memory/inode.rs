@@ -63,6 +63,10 @@ impl Inode {
         &self.seen
     }
 
+    pub(super) fn durable(&self) -> &[u8] {
+        &self.durable
+    }
+
     pub(super) fn len(&self) -> u64 {
         self.seen.len() as u64
     }
@@ -76,9 +80,17 @@ impl Inode {
         self.pending.drain(..).for_each(|op| apply(Arc::make_mut(&mut self.durable), &op));
     }
 
-    /// A failed sync: the unsynced changes stay visible until the machine stops, and are never written.
+    /// A failed sync: the unsynced changes stay visible until the machine stops or the cache is dropped, and are never written.
     pub(super) fn forget_pending(&mut self) {
         self.pending.clear();
+    }
+
+    /// Loses the bytes that a failed sync has left behind. Changes that can still be written stay, and so does the length.
+    pub(super) fn drop_cache(&mut self) {
+        let mut bytes = self.durable.to_vec();
+        self.pending.iter().for_each(|op| apply(&mut bytes, op));
+        bytes.resize(self.seen.len(), 0);
+        self.seen = Arc::new(bytes);
     }
 
     /// A power failure. `keep` is asked about each change as described above; `unit` is the size of a sector.

@@ -149,6 +149,10 @@ impl StorageFile for Hangable<dyn StorageFile> {
         self.real.is_cached(range)
     }
 
+    fn drop_cache(&self) -> io::Result<()> {
+        self.real.drop_cache()
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.real.set_len(len)
     }
