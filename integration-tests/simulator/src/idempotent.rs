@@ -36,7 +36,8 @@ struct Window {
     /// It has begun at 0 again under a new name, and nothing is acknowledged yet. The leader refuses that as out of order if a batch for
     /// the old name has arrived after the rename.
     may_collide: bool,
-    /// The sequence numbers of the batches that have broken a rule in some attempt. A leader lets later batches pass those.
+    /// The sequence numbers of the batches that have broken a rule in some attempt. A leader lets later batches pass those if it does
+    /// not know the producer, or only from before a rename.
     objected: BTreeSet<i32>,
 }
 
@@ -182,7 +183,9 @@ impl World {
                 Answer::Refused(ErrorCode::OutOfOrderSequence) if was_oldest => {
                     let what = || format!("{at} refuses {batch:?} as out of order");
                     let is_missing = !was_committed || self.laws.may_have_lost(at);
-                    let was_passed = is_missing && window.objected.contains(&batch.sequence);
+                    let is_renamed = self.quorum.image.links.foreign_log(at).renamed_below != window.renamed_below;
+                    let may_be_unknown = window.last_acked.is_none() || is_renamed;
+                    let was_passed = is_missing && may_be_unknown && window.objected.contains(&batch.sequence);
                     let has_reason =
                         was_passed || window.may_collide || self.laws.may_have_lost_value(at, window.last_acked);
                     holds(Law::StoredOnceInOrder, has_reason, what)?;
