@@ -14,7 +14,8 @@ use super::world::World;
 use broker_engine::disk::damage::KnownDamage;
 use broker_engine::partition::end_of;
 use broker_replica::read::FetchQuery;
-use log::{Flaw, Log, Patch};
+use log::storage::memory::MemStorage;
+use log::{Flaw, Log, Patch, Scrubbed};
 use protocol::ids::{BrokerId, TopicPartition};
 use std::ops::Range;
 
@@ -25,6 +26,7 @@ impl World {
         }
         let awake = self.nodes.values().filter(|node| node.frozen_until.max(node.hangs_until) <= self.now);
         for id in awake.map(|node| node.id).collect::<Vec<_>>() {
+            self.look_at_half_mended(id)?;
             self.write_patches(id)?;
             let fault = self.draw_scrub_fault(id, &[Kind::BadReads]);
             self.fetch_patches(id, fault.as_ref());
@@ -94,14 +96,37 @@ impl World {
         })
     }
 
+    /// Looks again where the sync of a patch has failed. A broker forgets a place in which it finds no flaw, so the disk must be sound there.
+    fn look_at_half_mended(&mut self, id: BrokerId) -> Result<(), String> {
+        let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
+        let (mut places, mut waiting) = (std::mem::take(&mut node.half_mended), Vec::new());
+        // Otherwise the disk has been replaced.
+        places.retain(|_| node.latent);
+        for (at, flaw) in places {
+            let look = |log: &Log| log.scrub_around(&flaw.damage)?.step().ok();
+            match self.read_log(id, at, look) {
+                None => waiting.push((at, flaw)),
+                Some(Some(Scrubbed { flaw: None, .. })) => {
+                    let what =
+                        || format!("broker {id} forgets {}, which is mended only in the page cache", flaw.damage);
+                    holds(Law::DurableSurvives, is_on_disk(&self.nodes[&id].disk, &flaw), what)?;
+                }
+                Some(_) => {}
+            }
+        }
+        self.nodes.entry(id).and_modify(|node| node.half_mended = waiting);
+        Ok(())
+    }
+
     fn write_patches(&mut self, id: BrokerId) -> Result<(), String> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let (life, patches) = (node.life, std::mem::take(&mut node.monitor.patches));
-        for (at, patch) in patches {
+        for (at, flaw, patch) in patches {
             let fault = self.draw_scrub_fault(id, &[Kind::BadWrite, Kind::FailedSync, Kind::PowerFailure]);
             let Some(node) = self.nodes.get_mut(&id) else { break };
             let Some(process) = node.process.as_mut() else { break };
             let outcome = under(fault.as_ref(), &node.disk, || process.mend(at, patch));
+            node.half_mended.extend(outcome.is_err().then_some((at, flaw)));
             match (outcome, self.count_scrub_fault(id, fault)) {
                 // A broker stops when the sync of a patch fails.
                 (Err(error), _) => return self.grant(id, life, Wish::Dead(error.to_string())),
@@ -122,7 +147,7 @@ impl World {
         for at in self.nodes[&id].damaged.iter().copied() {
             for flaw in self.read_log_under(fault, id, at, flaws).unwrap_or_default() {
                 if let Some(patch) = self.find_patch(id, at, &flaw, fault) {
-                    patches.push((at, patch));
+                    patches.push((at, flaw, patch));
                 } else if self.read_log(id, at, |log| log.has(&flaw)) == Some(true) {
                     known.note_unmended(at, &flaw.damage);
                 }
@@ -157,6 +182,15 @@ impl World {
         let (log, node) = (self.process(id)?.partition(at)?.log(), &self.nodes[&id]);
         Some(under(fault.filter(|_| !node.awaits_fault()), &node.disk, || read(log)))
     }
+}
+
+/// Whether a power failure would leave the place of a flaw as it reads now.
+fn is_on_disk(disk: &MemStorage, flaw: &Flaw) -> bool {
+    let [from, header] = [flaw.damage.position, FIRST_BATCH_AT].map(|bytes| usize::try_from(bytes).unwrap_or(0));
+    let len = flaw.needs().map_or(header, |(_, bytes)| bytes);
+    let seen = disk.contents(&flaw.damage.file).unwrap_or_default();
+    let durable = disk.durable_contents(&flaw.damage.file).unwrap_or_default();
+    seen.iter().zip(&durable).skip(from).take(len).all(|(seen, durable)| seen == durable)
 }
 
 fn first_unreadable(log: &Log) -> Option<u64> {

@@ -78,6 +78,8 @@ pub(super) struct Node {
     pub(super) directory: Uuid,
     /// The partitions whose files on it were ever damaged.
     pub(super) damaged: BTreeSet<TopicPartition>,
+    /// The places whose patches could not be synced. It stands for the list that a scrubber leaves to the next process.
+    pub(super) half_mended: Vec<(TopicPartition, log::Flaw)>,
     pub(super) clock: Clock,
     /// Counts processes; a message to an earlier one is dropped.
     pub(super) life: u64,
@@ -136,6 +138,7 @@ impl Node {
             disk: MemStorage::new(),
             directory,
             damaged: BTreeSet::new(),
+            half_mended: Vec::new(),
             clock,
             life: 0,
             process: None,

@@ -48,7 +48,7 @@ pub(super) struct Monitor {
     vitals: Vitals,
     pub(super) room: Room,
     /// What the scrubber has fetched, and writes in its next round.
-    pub(super) patches: Vec<(TopicPartition, log::Patch)>,
+    pub(super) patches: Vec<(TopicPartition, log::Flaw, log::Patch)>,
     /// The damage for which it has found no patch, as health names it.
     pub(super) unmended_damage: String,
     /// The last report of an archivist in this process.
