@@ -295,9 +295,15 @@ impl Scrubber {
     async fn write_patch(&self, at: TopicPartition, patch: Patch) -> Result<(), String> {
         let written = self.shards.of(at).repair(|reply| RepairOrder::Mend(at, patch, reply)).await;
         let written = written.transpose().map_err(|error| error.to_string())?.flatten();
-        let synced = written.ok_or("the log is changing")?.sync().map_err(|error| error.to_string());
-        // Appends to the same file may be lost with the patch.
-        synced.inspect_err(|error| self.halt.halt(&Fatal::Disk(error.clone())))
+        let written = written.ok_or("the log is changing")?;
+        let endangers_appends = written.endangers_appends();
+        let synced = written.sync().map_err(|error| error.to_string());
+        if let Err(error) = &synced
+            && endangers_appends
+        {
+            self.halt.halt(&Fatal::Disk(error.clone()));
+        }
+        synced
     }
 
     /// Also returns where the patch is from.

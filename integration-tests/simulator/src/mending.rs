@@ -128,14 +128,13 @@ impl World {
             let outcome = under(fault.as_ref(), &node.disk, || process.mend(at, patch));
             node.half_mended.extend(outcome.is_err().then_some((at, flaw)));
             match (outcome, self.count_scrub_fault(id, fault)) {
-                // A broker stops when the sync of a patch fails.
-                (Err(error), _) => return self.grant(id, life, Wish::Dead(error.to_string())),
+                (Err((error, true)), _) => return self.grant(id, life, Wish::Dead(error.to_string())),
                 (Ok(_), Some(Kind::PowerFailure)) => return self.strike_aimed(id, true),
                 (Ok(true), None) => {
                     self.trace.note(self.now, Some(id), format_args!("has mended {at}"));
                     self.laws.tally.sometimes(Sometimes::DamageMended);
                 }
-                (Ok(_), _) => {}
+                (Ok(_) | Err((_, false)), _) => {}
             }
         }
         Ok(())

@@ -50,7 +50,11 @@ pub struct Patch {
 /// A patch that can be read, and is not durable yet.
 #[derive(Debug)]
 #[must_use = "it has to be synced"]
-pub struct WrittenPatch(Arc<dyn StorageFile>, PathBuf);
+pub struct WrittenPatch {
+    file: Arc<dyn StorageFile>,
+    path: PathBuf,
+    is_finalized: bool,
+}
 
 /// Checks that these are exactly the batches between two points, and returns where each begins.
 pub(super) fn check_batches(bytes: &[u8], from: ChainPoint, to: ChainPoint) -> Result<Vec<usize>, String> {
@@ -96,9 +100,14 @@ impl Flaw {
 }
 
 impl WrittenPatch {
+    /// Whether its segment may have unsynced appends, which a failed sync can lose with the patch. If not, the log stays usable.
+    pub fn endangers_appends(&self) -> bool {
+        !self.is_finalized
+    }
+
     /// Waits for the disk.
     pub fn sync(self) -> Result<(), LogError> {
-        self.0.sync().map_err(LogError::io("sync", &self.1))
+        self.file.sync().map_err(LogError::io("sync", &self.path))
     }
 }
 
@@ -131,6 +140,7 @@ impl Log {
         let path = segment_path(&self.dir, flaw.identity.base);
         let file = self.storage.open(&path).map_err(LogError::read(&path))?;
         file.write_at(position, &bytes).map_err(LogError::io("write", &path))?;
-        Ok(Some(WrittenPatch(file, path)))
+        let is_finalized = self.frozen.get(&flaw.identity.base).is_some_and(|frozen| frozen.pending.is_none());
+        Ok(Some(WrittenPatch { file, path, is_finalized }))
     }
 }

@@ -174,6 +174,22 @@ fn a_patch_that_a_killed_process_has_not_synced_counts_only_once_it_is_durable()
 }
 
 #[test]
+fn a_refused_patch_of_a_finalized_segment_leaves_the_log_usable_and_its_damage_in_view() {
+    let ((disk, mut log), (_, source)) = (written(40_000, 0), written(40_000, 0));
+    flip(&disk, 0, 9_000);
+    let flaw = flaws(&log).remove(0);
+    let patch = flaw.patch(copy_for(&flaw, &source)).expect("they are the same batches");
+    let unsynced = log.mend(patch).expect("write").expect("the log is unchanged");
+    assert!(!unsynced.endangers_appends());
+    fail_syncs(&disk);
+    unsynced.sync().expect_err("the disk is dying");
+    disk.set_hook(None);
+    let again = look_again(&log, &flaw).expect("step").expect("the disk is still damaged");
+    mend(&mut log, &again, &source);
+    assert_sound_after_power_failure(&disk, log);
+}
+
+#[test]
 fn neither_a_regular_scrub_nor_a_look_at_lasting_damage_syncs() {
     let (disk, log) = written(40_000, 0);
     flip(&disk, 0, 9_000);

@@ -391,12 +391,14 @@ impl Process {
         self.core.io.mends = false;
     }
 
-    /// Writes a patch and syncs it. False: the log no longer takes it, or the write has failed. Errors: the sync has failed.
-    pub(super) fn mend(&mut self, at: TopicPartition, patch: log::Patch) -> Result<bool, log::LogError> {
+    /// Writes a patch and syncs it. False: the log no longer takes it, or the write has failed.
+    /// Errors: the sync has failed, and whether the broker stops for that.
+    pub(super) fn mend(&mut self, at: TopicPartition, patch: log::Patch) -> Result<bool, (log::LogError, bool)> {
         let (reply, mut answer) = tokio::sync::oneshot::channel();
         self.core.on_repair_order(RepairOrder::Mend(at, patch, reply));
         let Some(written) = answer.try_recv().ok().and_then(Result::ok).flatten() else { return Ok(false) };
-        written.sync().map(|()| true)
+        let stops = written.endangers_appends();
+        written.sync().map(|()| true).map_err(|error| (error, stops))
     }
 
     /// Compacts a log at once, or takes one step and leaves the rest to later turns.
