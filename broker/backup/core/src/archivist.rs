@@ -4,7 +4,7 @@
 //! * Inputs: images, the results of its jobs, reports of damage, and the time.
 //! * Effects: jobs. A round takes a cut, orders uploads and writes the cut (`rounds`). Seals (`seals`) and keeps (`orders`) follow from
 //!   the written cut. Beside the rounds it reads back what is stored (`checks`, `reviews`, `census`, `reported`), writes
-//!   `maps`, and repacks the tails of deleted topics (`erasure`).
+//!   `maps`, repacks the tails of deleted topics (`erasure`), and watches that erased records leave in time (`overdue`).
 //! * Invariants:
 //!   * It continues only a cut of its own cluster, and only with the next number, which one writer can create. If another has been
 //!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
@@ -21,6 +21,7 @@ mod erasure;
 mod inventory;
 mod maps;
 mod orders;
+mod overdue;
 mod partial;
 mod recovery;
 mod reported;
@@ -61,6 +62,7 @@ use checks::{Checks, Depth};
 pub use erasure::ERASURE_LATE;
 use maps::Maps;
 use orders::Peer;
+use overdue::Overdue;
 pub use recovery::SUPERSEDED;
 use recovery::Watch;
 use reported::Reported;
@@ -140,7 +142,8 @@ struct Work {
     waiting_places: usize,
     seals: BTreeMap<TopicPartition, Sealing>,
     /// Found once for each cut, because that takes a look at every row.
-    late_erasure: Option<BackupProblem>,
+    late_erasure: Vec<BackupProblem>,
+    overdue: Overdue,
     peers: BTreeMap<BrokerId, Peer>,
     asked: BTreeMap<JobId, Asked>,
 }

@@ -1,4 +1,4 @@
-//! Keeps deleted topics from delaying the erasure of other topics' records, and reports what still delays it.
+//! Keeps deleted topics from delaying the erasure of other topics' records, and reports the known causes of a delay.
 //!
 //! A tail shares its packs until it is sealed, and only a leader can seal it. So the old tail of a deleted topic is repacked within the
 //! store. That would not help a live partition without a leader: no cut is complete meanwhile, and expiry keeps the last one that was.
@@ -32,7 +32,7 @@ use crate::repack::{Repack, Repacked, RepackedTail, offsets_in};
 /// The kind of the problem that erased records may stay in the store beyond their deadline.
 pub const ERASURE_LATE: &str = "backup-erasure-late";
 
-const HOUR_MS: Millis = 3_600_000;
+pub(super) const HOUR_MS: Millis = 3_600_000;
 
 /// The first batch of a copy, from which a pruning could not remove the deleted records.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl KeptBatch {
 }
 
 /// How long the row has had a tail, if some of that is in packs that other partitions may share.
-fn shared_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
+pub(super) fn shared_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
     let copy = row.copy.as_ref()?;
     let own = offsets_in(&row.reusable);
     (stored_offset(copy).saturating_sub(tail_base(copy)) > own).then_some(elapsed_ms.saturating_sub(copy.tail_began_ms))
@@ -198,8 +198,15 @@ impl Archivist {
         }
     }
 
+    /// While no cut is complete, nothing newer expires anyway, and the same outage keeps copies from being sealed.
+    pub(super) fn erasure_problems(&self, now: Millis) -> Vec<BackupProblem> {
+        let mut problems = self.stalled_expiry(now).map_or_else(|| self.work.late_erasure.clone(), |stall| vec![stall]);
+        problems.extend(self.kept_batch_problem());
+        problems
+    }
+
     /// The window of an expiry counts from the newest complete cut.
-    pub(super) fn stalled_expiry(&self, now: Millis) -> Option<BackupProblem> {
+    fn stalled_expiry(&self, now: Millis) -> Option<BackupProblem> {
         let (age_ms, settings) = (self.status.without_complete_cut_ms(now), self.image.backup_settings());
         (age_ms.saturating_sub(settings.interval_ms) >= settings.seal_ms.max(SEAL_TROUBLE_MS)).then(|| {
             let hours = age_ms / HOUR_MS;
@@ -208,8 +215,16 @@ impl Archivist {
         })
     }
 
-    /// As of the newest cut. It names the deleted topic with the oldest such tail.
-    pub(super) fn failing_repack(&self) -> Option<BackupProblem> {
+    /// As of the newest cut, once its seals are ordered.
+    pub(super) fn late_copies(&self) -> Vec<BackupProblem> {
+        let failing = self.failing_repacks();
+        let explained: BTreeSet<_> =
+            failing.iter().map(|(_, at, _)| *at).chain(self.status.kept_batches.keys().copied()).collect();
+        self.repack_problem(&failing).into_iter().chain(self.overdue_copies(&explained)).collect()
+    }
+
+    /// The tails that are overdue although a repack has been tried, each with its age and the reason. The oldest come first.
+    fn failing_repacks(&self) -> Vec<(Millis, TopicPartition, &str)> {
         let (seal_ms, work) = (self.image.backup_settings().seal_ms, &self.work);
         let is_slow = |asked: &Asked| matches!(asked, Asked::Repack { began_ms, .. } if began_ms + seal_ms <= work.head.elapsed_ms);
         let slowness = work.asked.values().any(is_slow).then_some("the repacking is slow");
@@ -218,7 +233,11 @@ impl Archivist {
             Some((age_ms, at, failure.map(|failure| failure.reason.as_str()).or(slowness)?))
         };
         let old = self.deleted_tails(shared_ms, (ERASURE_SEAL_PERIODS * seal_ms).max(SEAL_TROUBLE_MS));
-        let old: Vec<_> = old.into_iter().filter_map(with_reason).collect();
+        old.into_iter().filter_map(with_reason).collect()
+    }
+
+    /// It names the deleted topic with the oldest such tail.
+    fn repack_problem(&self, old: &[(Millis, TopicPartition, &str)]) -> Option<BackupProblem> {
         let (age_ms, at, reason) = *old.first()?;
         let topics: BTreeSet<_> = old.iter().map(|(_, at, _)| at.topic).collect();
         let rest = match topics.len() - 1 {
@@ -244,7 +263,7 @@ impl Archivist {
     }
 
     /// It does not wait for the deadline, since no further attempt can help.
-    pub(super) fn kept_batch_problem(&self) -> Option<BackupProblem> {
+    fn kept_batch_problem(&self) -> Option<BackupProblem> {
         let (at, kept) = self.status.kept_batches.first_key_value()?;
         let rest = match self.status.kept_batches.len() - 1 {
             0 => String::new(),
@@ -259,7 +278,7 @@ impl Archivist {
     }
 }
 
-fn late(cause: &str, cure: &str) -> BackupProblem {
+pub(super) fn late(cause: &str, cure: &str) -> BackupProblem {
     problem(ERASURE_LATE, false, format!("erased records may stay in the store beyond their deadline: {cause}"), cure)
 }
 

@@ -365,7 +365,7 @@ impl Archivist {
         self.order_seals();
         self.renew_tails();
         self.order_repack();
-        self.work.late_erasure = self.failing_repack();
+        self.work.late_erasure = self.late_copies();
         self.send_keeps(now.mono);
         self.order_map(&cut, now);
         Ok(())

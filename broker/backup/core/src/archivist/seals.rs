@@ -100,6 +100,7 @@ impl Archivist {
                 || tail.is_some_and(|copy| !trouble.is_damage() || is_due(*at, copy, work.head.elapsed_ms, &settings))
         };
         self.status.seal_troubles.retain(|at, trouble| is_live(at) && needs_seal(at, trouble));
+        self.work.overdue.note_due(rewrites.keys().copied().filter(is_live), self.work.head.elapsed_ms);
         self.order_rewrites(rewrites.into_iter().map(|(at, since_ms)| (since_ms, at)).collect());
         tails.sort_unstable();
         for (_, at) in tails {
@@ -302,7 +303,7 @@ impl Archivist {
 
     /// While a cut is drafted.
     pub(super) fn adopt_seals(&mut self, now: Now) {
-        let (rounds, entries) = (self.rounds, &mut self.work.entries);
+        let (rounds, entries, overdue) = (self.rounds, &mut self.work.entries, &mut self.work.overdue);
         self.work.seals.retain(|at, sealing| {
             let Some((sealed, _, answered_at)) = sealing.answer.as_ref().filter(|answer| answer.1 < rounds) else {
                 return true;
@@ -322,6 +323,9 @@ impl Archivist {
                 None => entry.adopt(ordered, sealed.clone(), sealing.from),
             }
             entry.copy.rewritten = sealing.rewritten.or(entry.copy.rewritten);
+            if sealing.is_rewrite() {
+                overdue.note_done(*at);
+            }
             false
         });
     }

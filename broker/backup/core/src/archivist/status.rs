@@ -339,8 +339,7 @@ impl Archivist {
             .into_iter()
             .flatten()
             .chain(self.review_problems())
-            .chain(self.stalled_expiry(now).or_else(|| self.work.late_erasure.clone()))
-            .chain(self.kept_batch_problem())
+            .chain(self.erasure_problems(now))
             .chain(self.superseded_problem())
             .collect()
     }

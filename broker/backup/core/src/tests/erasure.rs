@@ -320,6 +320,22 @@ fn a_pack_that_the_store_does_not_give_holds_up_only_the_tails_in_it() {
 }
 
 #[test]
+fn a_live_tail_that_stays_in_shared_packs_is_reported_until_it_is_sealed() {
+    let (mut world, mut running, _) = unsealed();
+    // Its seals cannot read the log.
+    world.log(0).damaged_below = 39;
+    world.run(&mut running, DEADLINE_MS - 2 * SEAL_MS);
+    assert_eq!(late(&world, &running), None);
+    world.run(&mut running, 3 * SEAL_MS);
+    let message = late(&world, &running).unwrap();
+    assert!(message.contains("partition 0 of orders has had unsealed records in shared packs for 1 h"), "{message}");
+
+    world.log(0).damaged_below = 0;
+    world.run(&mut running, 2 * SEAL_MS);
+    assert_eq!(late(&world, &running), None);
+}
+
+#[test]
 fn a_partition_without_a_leader_delays_erasure_even_if_it_has_no_tail() {
     let (mut world, mut running, _) = unsealed();
     set_leader(&mut world, 1, LeaderChange::Nobody);

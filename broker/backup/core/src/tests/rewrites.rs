@@ -129,6 +129,8 @@ fn a_failing_rewrite_is_reported_and_lets_the_tail_be_sealed() {
     assert_eq!(world.copy(0).sealed.unwrap().offset, 80);
     let problems = running.archivist.report(world.now).problems;
     assert!(problems.iter().any(|problem| problem.message.contains("a bad sector")), "{problems:?}");
+    let text = late_erasure(&world, &running);
+    assert!(text.contains("partition 0 of orders has been due to be uploaded again or pruned for 1 h"), "{text}");
 
     world.log(0).damaged_below = 0;
     world.run(&mut running, (SEAL_RETRY_ROUNDS << REWRITE_BACKOFF_STEPS) * INTERVAL_MS + SEAL_MS);
@@ -571,6 +573,23 @@ fn a_batch_that_keeps_trimmed_records_and_a_failing_seal_of_the_tail_do_not_hide
     world.log(0).damaged_below = 0;
     assert_kept(&mut world, &mut running, 4, 3 * SEAL_MS);
     assert_eq!(world.problems(&running), [ERASURE_LATE]);
+}
+
+#[test]
+fn a_batch_that_keeps_trimmed_records_hides_no_overdue_copy_of_another_partition() {
+    let (mut world, mut running) = kept_batches(2);
+    world.log(1).start = 10;
+    world.run(&mut running, SEAL_MS);
+    (0..2).for_each(|number| world.produce(number, 2));
+    world.round(&mut running);
+    world.logs.0.values_mut().for_each(|log| log.damaged_below = 102);
+    world.run(&mut running, SEAL_TROUBLE_MS + 3 * SEAL_MS);
+    let problems = running.archivist.report(world.now).problems;
+    let late: Vec<_> =
+        problems.into_iter().filter(|problem| problem.kind == ERASURE_LATE).map(|problem| problem.message).collect();
+    assert_eq!(late.len(), 2, "{late:?}");
+    assert!(late[0].ends_with("partition 1 of orders has had unsealed records in shared packs for 1 h"), "{late:?}");
+    assert!(late[1].contains("in partition 0 of orders"), "{late:?}");
 }
 
 #[test]
