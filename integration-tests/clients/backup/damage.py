@@ -30,6 +30,11 @@ def damaged(file: Path, way: str) -> Iterator[None]:
         file.write_bytes(sound)
 
 
+def objects_in(store: Store) -> int:
+    """How many objects there are, apart from the notes that an expiry leaves about its outcome."""
+    return sum(path.is_file() and path.parent.name != "notes" for path in store.path.rglob("*"))
+
+
 def each_object(place: Site, store: Store, records: Records) -> int:
     """Returns the number of damaged backups that were tried."""
     files = [file for file in sorted(store.path.glob("*-*/**/*")) if file.is_file()]
@@ -106,9 +111,9 @@ def run(options: argparse.Namespace) -> list[Figure]:
         tried = each_object(place, store, records)
 
         # If the cuts cannot be seen, nothing seems to be needed.
-        cuts, files = next(store.path.glob("*/cuts")), len(list(store.path.rglob("*")))
+        cuts, files = next(store.path.glob("*/cuts")), objects_in(store)
         cuts.rename(place.folder / "cuts")
         place.tools.attempt(f"backup expire --keep 1ms {store.options} {NOW}")
         (place.folder / "cuts").rename(cuts)
-        expect("objects after an expiry that saw no cuts", len(list(store.path.rglob("*"))), files)
+        expect("objects after an expiry that saw no cuts", objects_in(store), files)
         return [Figure("damaged backups that were tried", tried), Figure("records left out", restore_around(place, cluster, store, records))]

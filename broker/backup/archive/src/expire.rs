@@ -8,7 +8,8 @@
 //! * `copy` brings pins for cuts below the floor. It writes the pin and then looks for the objects, and expiry deletes and then reads the
 //!   pins again. So what such a cut loses is either copied again or warned of.
 //! * Objects of rounds that a future cut may still name stay, so it cannot race with an upload.
-//! * If it cannot tell what a damaged or missing object needs, everything up to that object's round stays.
+//! * If it cannot tell what a damaged or missing object needs, everything up to that object's round stays. A note tells the cluster
+//!   of that, or of a failure.
 //! * No single answer of the store proves that something is absent: a listing has to confirm a missing object, pins are listed twice,
 //!   and a pin counts as removed only if its witness is gone too.
 
@@ -52,6 +53,8 @@ pub struct Expired {
     pub refused: Amount,
     /// The store's first reason.
     pub refusal: Option<String>,
+    /// The damage that keeps most of what has left the window.
+    pub holdup: Option<String>,
     pub warnings: Vec<String>,
 }
 
@@ -62,6 +65,8 @@ struct Needed {
     from_round: u64,
     /// Everything of an earlier round than this one.
     below_round: u64,
+    /// The warning that explains `below_round`.
+    holdup: Option<String>,
     cuts: BTreeSet<u64>,
     /// Rounds and ids of other objects.
     objects: BTreeSet<(u64, u128)>,
@@ -111,9 +116,12 @@ impl Needed {
     }
 
     fn keep_up_to(&mut self, round: u64, damage: &impl Display) {
-        self.below_round = self.below_round.max(round.saturating_add(1));
+        let warning = format!("everything up to cut {round} stays, because {damage}");
+        if round >= self.below_round {
+            (self.below_round, self.holdup) = (round.saturating_add(1), Some(warning.clone()));
+        }
         if self.warnings.len() < WARNINGS_MAX {
-            self.warnings.push(format!("everything up to cut {round} stays, because {damage}"));
+            self.warnings.push(warning);
         }
     }
 }
@@ -140,7 +148,19 @@ fn stall_warning(complete: Option<&pb::Cut>, newest: &pb::Cut) -> Option<String>
 
 impl Archive {
     pub async fn expire(&self, expiry: &Expiry, progress: OnProgress<'_>) -> Result<Expired> {
-        self.cross_checked().delete_unneeded(expiry, progress).await
+        let mut outcome = self.cross_checked().delete_unneeded(expiry, progress).await;
+        if expiry.is_dry_run {
+            return outcome;
+        }
+        let cause = match &outcome {
+            Ok(expired) => expired.holdup.clone(),
+            Err(error) => Some(format!("it has failed: {error}")),
+        };
+        let noted = self.note_holdup(cause.as_deref()).await;
+        if let (Ok(expired), Err(error)) = (&mut outcome, noted) {
+            expired.warnings.push(format!("the cluster may not learn the outcome of this expiry: {error}"));
+        }
+        outcome
     }
 
     async fn delete_unneeded(&self, expiry: &Expiry, progress: OnProgress<'_>) -> Result<Expired> {
@@ -175,8 +195,8 @@ impl Archive {
             }
         }
         let oldest = self.first_readable_cut(floor..=newest.number).await?.map(|stored| label(&stored.cut));
-        let mut expired =
-            Expired { floor, oldest, warnings: std::mem::take(&mut needed.warnings), ..Expired::default() };
+        let (holdup, warnings) = (needed.holdup.take(), std::mem::take(&mut needed.warnings));
+        let mut expired = Expired { floor, oldest, holdup, warnings, ..Expired::default() };
         let kinds: Vec<Kind> = Kind::ESSENTIAL.into_iter().chain([Kind::Map]).collect();
         let passes = kinds.len() as u64;
         for (passes_done, kind) in (0..).zip(kinds) {

@@ -16,7 +16,7 @@ pub const MESSAGE_BYTES_MAX: usize = 192 * 1024 * 1024;
 /// Memory for the items of one decoded message, bytes. An empty row is two bytes in a message, and hundreds in memory.
 pub const DECODED_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// Largest first object of a history, pin or floor, bytes. They have a few short fields.
+/// Largest first object of a history, pin, floor or note, bytes. They have a few short fields.
 pub const SMALL_OBJECT_BYTES_MAX: usize = 4096;
 
 /// Partitions in a catalog, with those of deleted topics: five times what a cluster may have. Readers keep an entry for each.
@@ -82,6 +82,9 @@ pub const FINDINGS_MAX: usize = 10_000;
 
 /// Warnings about damaged objects in one answer. `verify` lists the others.
 pub const WARNINGS_MAX: usize = 10;
+
+/// Longest note of an expiry, characters. It has room for the names of two objects, and fits a small object whatever the characters are.
+pub const NOTE_CHARS_MAX: usize = 600;
 
 /// An expiry warns if its window is longer by this much for want of a complete cut, ms. Uploads and elections take far less.
 pub const STALLED_WINDOW_MS: u64 = 3_600_000;

@@ -87,6 +87,15 @@ impl Names {
         format!("{}/{cut:012}-{pin}", self.releases())
     }
 
+    /// It lies among the floors, so that no broker can write what an expiry has found.
+    pub(crate) fn notes(self) -> String {
+        format!("{}/notes", self.floors())
+    }
+
+    pub(crate) fn note(self, number: u64) -> String {
+        format!("{}/{number:012}", self.notes())
+    }
+
     pub(crate) fn folder(self, kind: Kind) -> String {
         let folder = match kind {
             Kind::Cut => "cuts",

@@ -243,7 +243,10 @@ impl Store for Remote {
         self.call(move |run, _| {
             let deleted = block_on(run.bucket.objects.delete(&name));
             run.saw_if(deleted.is_err(), Sometimes::LockKeptObject);
-            if deleted.is_ok() {
+            if deleted.is_ok() && name.contains("/notes/") {
+                // No cut needs a note, so nothing has expired with it.
+                run.bucket.damaged.remove(&name);
+            } else if deleted.is_ok() {
                 run.saw_if(run.bucket.has_unnamed, Sometimes::ExpiredDuringUpload);
                 run.saw_if(run.image().backup.running_restore().is_some(), Sometimes::ExpiredDuringRestore);
                 run.saw_if(run.bucket.ahead_ms > 0, Sometimes::ExpiredByWrongClock);

@@ -7,6 +7,7 @@ mod expiry;
 mod format;
 mod maps;
 mod mending;
+mod notes;
 mod reading;
 
 use crate::error::Result;
