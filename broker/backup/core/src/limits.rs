@@ -97,6 +97,9 @@ pub const REPACK_SEAL_PERIODS: u64 = 3;
 pub const REPACK_PARTITIONS_MAX: usize = 1_024;
 /// A repack that the store has failed is tried so often in each `backup.seal.ms`. Every attempt reads its cuts again.
 pub const REPACK_ATTEMPTS: u64 = 4;
+/// Time before the archivist first reads what the last expiry has noted, and between two reads, ms. Erasure is a matter of days, but
+/// whoever has removed the cause waits for the finding to end.
+pub const HOLDUP_READ_MS: Millis = 10 * 60 * 1_000;
 /// Rounds after which a seal that has failed is ordered again: half a minute by default.
 pub const SEAL_RETRY_ROUNDS: u64 = 6;
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::world::{Running, SMALL, World, at};
 use crate::entry::Entry;
-use crate::limits::{ERASURE_SEAL_PERIODS, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS};
+use crate::limits::{ERASURE_SEAL_PERIODS, HOLDUP_READ_MS, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS};
 use crate::{ERASURE_LATE, Job, StoreJob, Tuning};
 
 const SEAL_MS: Millis = SEAL_TROUBLE_MS / 6;
@@ -317,6 +317,45 @@ fn a_pack_that_the_store_does_not_give_holds_up_only_the_tails_in_it() {
     world.configure(ConfigResource::Cluster, "backup.seal.ms", &(SEAL_MS / 10).to_string());
     world.run(&mut running, SEAL_MS);
     assert_eq!([0, 1].map(|partition| world.copy(partition).generation > before[partition as usize]), [false, true]);
+}
+
+#[test]
+fn a_lost_index_of_a_deleted_topic_is_reported_in_the_words_of_expire_until_an_expiry_finds_it() {
+    let (mut world, mut running, _) = unsealed();
+    world.run(&mut running, 2 * SEAL_MS);
+    delete(&mut world);
+    // The first cut of the window has the deletion, so no review looks at the topic.
+    world.run(&mut running, 5 * ROUND_MS);
+    assert_eq!(expire(&mut world, &mut running), [""; 0]);
+    let mut lost = world.store.names();
+    lost.retain(|name| name.contains("/indexes/") || name.contains("/stand-ins/"));
+    let sound: Vec<_> = lost.iter().map(|name| world.store.get(name).unwrap()).collect();
+    lost.iter().for_each(|name| world.store.remove(name));
+    let warnings = expire(&mut world, &mut running);
+    for is_new in [false, true] {
+        if is_new {
+            running = world.appoint();
+        }
+        world.run(&mut running, HOLDUP_READ_MS + ROUND_MS);
+        let message = late(&world, &running).unwrap();
+        assert!(warnings.iter().any(|warning| message.ends_with(warning.as_str())), "{message}, {warnings:?}");
+    }
+
+    lost.iter().zip(sound).for_each(|(name, bytes)| world.store.put(name, bytes));
+    assert_eq!(expire(&mut world, &mut running), [""; 0]);
+    world.run(&mut running, HOLDUP_READ_MS + ROUND_MS);
+    assert_eq!(late(&world, &running), None);
+}
+
+#[test]
+fn notes_that_cannot_be_read_give_no_finding_and_delay_no_cut() {
+    let (mut world, mut running, _) = unsealed();
+    let refusal = Fault::Before(StoreError::Refused("no right".to_owned()));
+    world.store.set_faults(move |_, name| name.contains("/notes").then(|| refusal.clone()));
+    let (cut, problems) = (world.newest_cut(), world.problems(&running));
+    world.run(&mut running, 3 * HOLDUP_READ_MS);
+    assert!(world.newest_cut() >= cut + 3 * HOLDUP_READ_MS / ROUND_MS);
+    assert_eq!(world.problems(&running), problems);
 }
 
 #[test]
