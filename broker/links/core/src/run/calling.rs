@@ -163,6 +163,7 @@ impl Caller {
                 theirs.as_ref(),
                 call.wants_cut.then_some(call.at),
             );
+            mirror.note_origins(cx, shared);
         }
     }
 

@@ -59,11 +59,17 @@ impl Mirror {
         fence_wait::note(cx, shared, fence);
     }
 
+    /// Notes where the source's logs begin. An answer of the owner does not wait for a survey, since later ones may show later starts.
+    pub(super) fn note_origins(&mut self, cx: &mut Cx, shared: &Shared) {
+        self.repairs.origins.note(cx, shared, self.following.catalog.as_ref(), self.copying.queue.newest());
+    }
+
     /// Acts on a survey that has just ended.
     pub(super) fn survey_ended(&mut self, cx: &mut Cx, shared: &mut Shared) {
         let link = cx.link;
         self.copying.drop_rewound(cx, shared);
         self.trims.follow_source(cx, shared, self.copying.queue.newest());
+        self.note_origins(cx, shared);
         let is_busy = self.repairs.repair(cx, shared, &self.copying);
         if let Some(newest) = self.copying.queue.share_newest() {
             self.copying.update_topic_lags(shared, &newest);

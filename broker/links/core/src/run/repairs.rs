@@ -26,7 +26,7 @@ use crate::survey::Log;
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
     watches: Watches,
-    origins: Origins,
+    pub(super) origins: Origins,
     /// What a resync waits for.
     pub(super) unresolved: Option<String>,
     /// The partitions in which this resync has found nothing left that the owner lacks. Retention may overtake them again and again.
@@ -83,7 +83,6 @@ impl Repairs {
     pub(super) fn repair(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying) -> bool {
         assert!(cx.link.state.copies(), "only a mirror gives up records for the sake of its source");
         let (image, link) = (cx.image, cx.link);
-        self.origins.note(cx, shared, copying.queue.newest());
         if link.terms.is_paused || !shared.peer.is_present(cx.now) || !shared.peer.is_owner(link) {
             shown_epochs::follow_without_owner(cx, shared);
             return false;

@@ -1,21 +1,23 @@
 //! Reports the offsets that a mirror skips because the source has deleted them.
 //!
 //! To leave out those that were gone before their topic was linked, it stores where each log of the source began when the link first
-//! saw it. A topic that may have been linked from its first record on counts from offset 0. Where it cannot tell which offsets are
-//! missing, it names all that may be, and says so.
+//! saw it, whether or not the mirror has the topic by then. A topic that may have been linked from its first record on counts from
+//! offset 0. Where it cannot tell which offsets are missing, it names all that may be, and says so.
 
 use bytes::Bytes;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
-use protocol::metadata::links::LinkState;
-use protocol::metadata::topics::Topic;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::link::v1::Catalog;
 use std::collections::BTreeMap;
 
 use super::reports::is_shown;
 use super::shared::Shared;
 use super::tombstones::{DELETED_KEYS_0_3, delays_recopy};
-use crate::context::{Cx, name_of, numbered, topics_of};
+use crate::context::{Cx, name_of, topics_of};
+use crate::limits::MIRROR_TOPIC_PARTITIONS_MAX;
 use crate::pending::Pending;
 use crate::store::Kind;
 use crate::stored::{FirstStarts, Skipped};
@@ -35,6 +37,36 @@ pub(super) struct Skip {
     is_upper_bound: bool,
 }
 
+/// A topic that the link has to copy.
+struct ToCopy<'a> {
+    name: &'a str,
+    partitions: usize,
+    /// The source's catalog says that it is restored from a backup.
+    is_listed_as_restored: bool,
+}
+
+/// The link's topics here, and those of the source that the mirror has yet to create or to take over.
+fn topics_to_copy<'a>(
+    image: &'a MetadataImage,
+    link: &Link,
+    catalog: Option<&'a Catalog>,
+) -> BTreeMap<TopicId, ToCopy<'a>> {
+    let mut topics = BTreeMap::new();
+    for topic in topics_of(image, link.id) {
+        let partitions = topic.partitions.len();
+        topics.insert(topic.id, ToCopy { name: &topic.name, partitions, is_listed_as_restored: false });
+    }
+    for topic in catalog.iter().flat_map(|catalog| &catalog.topics) {
+        let Ok(id) = topic_id(&topic.topic_id) else { continue };
+        if !topics.contains_key(&id) && link.terms.selects_topic(&topic.name) {
+            let partitions = topic.leader_epochs.len().min(MIRROR_TOPIC_PARTITIONS_MAX);
+            let is_listed_as_restored = !topic.restored_below.is_empty();
+            topics.insert(id, ToCopy { name: &topic.name, partitions, is_listed_as_restored });
+        }
+    }
+    topics
+}
+
 /// For each partition, the offset from which the link has to copy it.
 #[derive(Debug, Default)]
 pub(super) struct Origins {
@@ -45,18 +77,19 @@ pub(super) struct Origins {
 
 impl Origins {
     /// Notes the partitions that the link sees for the first time.
-    pub(super) fn note(&mut self, cx: &mut Cx, shared: &Shared, newest: Option<&Pending>) {
+    pub(super) fn note(&mut self, cx: &mut Cx, shared: &Shared, catalog: Option<&Catalog>, newest: Option<&Pending>) {
         let (image, link) = (cx.image, cx.link);
         let rows = self.rows.get_or_insert_with(|| cx.store.named(Kind::FirstStarts, link.id).into_iter().collect());
-        let before = rows.len();
-        rows.retain(|name, _| topic_id(name).is_ok_and(|id| image.links.of_topic(id).is_some()));
+        let (before, topics) = (rows.len(), topics_to_copy(image, link, catalog));
+        // A new coordinator has no catalog at first, and so cannot tell which topics are still to come.
+        rows.retain(|name, _| catalog.is_none() || topic_id(name).is_ok_and(|id| topics.contains_key(&id)));
         self.is_stored &= rows.len() == before;
-        for topic in topics_of(image, link.id) {
-            let old = rows.get(&topic.id.0.as_bytes()[..]);
+        for (id, topic) in topics {
+            let old = rows.get(&id.0.as_bytes()[..]);
             if old.is_some_and(|row| row.offsets.iter().all(|offset| *offset >= 0)) {
                 continue;
             }
-            let presumed = presumed_origin(cx, shared, topic);
+            let presumed = presumed_origin(cx, shared, id, &topic);
             let first = |at: TopicPartition, presumed: i64| {
                 let log = shared.surveys.seen.get(at);
                 if log.is_some_and(|log| log.end.high_watermark > 0) {
@@ -67,14 +100,15 @@ impl Origins {
                 let start = start.filter(|start| *start == 0 || presumed == UNSEEN);
                 start.and_then(|start| i64::try_from(start).ok()).unwrap_or(presumed)
             };
-            let offsets = numbered(topic).map(|(at, _)| match old.map_or(UNSEEN, |row| row.of(at)) {
+            let partitions = (0..).take(topic.partitions).map(|partition| TopicPartition { topic: id, partition });
+            let offsets = partitions.map(|at| match old.map_or(UNSEEN, |row| row.of(at)) {
                 UNSEEN => first(at, presumed),
                 ASSUMED => first(at, ASSUMED),
                 known => known,
             });
             let row = FirstStarts { offsets: offsets.collect() };
             self.is_stored &= old == Some(&row);
-            rows.insert(topic_id_bytes(topic.id), row);
+            rows.insert(topic_id_bytes(id), row);
         }
         if !self.is_stored && image.cluster.allows(Feature::LinkInventory) {
             cx.store.replace_all(cx.out, (Kind::FirstStarts, link.id), &*rows);
@@ -97,12 +131,14 @@ impl Origins {
 }
 
 /// The origin of a topic's logs by the stored cut alone: 0, [`ASSUMED`], or [`UNSEEN`] if it is where they are first seen to begin.
-fn presumed_origin(cx: &Cx, shared: &Shared, topic: &Topic) -> i64 {
+fn presumed_origin(cx: &Cx, shared: &Shared, id: TopicId, topic: &ToCopy) -> i64 {
     match &shared.cut {
-        Some(cut) if cut.topics.contains_key(&topic.id) => 0,
-        Some(cut) if cut.covers(topic) => {
+        Some(cut) if cut.topics.contains_key(&id) => 0,
+        Some(cut) if cut.covers_named(id, topic.name) => {
             // Kafka does not tell a new topic from one that it has hidden, and a restored log can begin at any offset.
-            let is_new = cut.head.newest_topic_ms > 0 && cx.image.restored_epochs(topic).is_empty();
+            let is_restored = topic.is_listed_as_restored
+                || cx.image.topics.get(id).is_some_and(|here| !cx.image.restored_epochs(here).is_empty());
+            let is_new = cut.head.newest_topic_ms > 0 && !is_restored;
             if is_new { 0 } else { ASSUMED }
         }
         // This cluster has owned the link, and nothing shows when the topic has joined it.

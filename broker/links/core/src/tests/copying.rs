@@ -398,6 +398,46 @@ fn skipped_offsets_are_an_upper_bound_only_if_the_source_may_have_hidden_the_top
     }
 }
 
+/// Lets the mirror create its topics after a change of coordinator, and expects it to report these offsets.
+#[track_caller]
+fn assert_reported_once_created(mut world: World, offsets: &str) {
+    world.restart(1);
+    world.run(3_000);
+    world.sites[1].refuses_topics = false;
+    world.run(20_000);
+    let (problems, words) = (world.describe(1).problems, format!("has deleted the records of {offsets} before"));
+    assert!(problems.iter().any(|it| it.kind == "link-overtaken" && it.message.contains(&words)), "{problems:?}");
+}
+
+#[test]
+fn records_that_are_deleted_before_the_mirror_can_create_their_topic_are_reported() {
+    let mut world = World::new();
+    world.run(1_000);
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(10);
+    world.sites[1].refuses_topics = true;
+    world.create(&terms()).unwrap();
+    world.run(12_000);
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(30);
+    assert_reported_once_created(world, "shop.orders/0 from offset 10 to 29");
+}
+
+#[test]
+fn a_new_topic_that_the_mirror_cannot_create_at_first_counts_from_offset_0() {
+    let mut world = World::new();
+    world.run(1_000);
+    // Cuts tell new topics by the time of the newest one, and the first topics of these tests have none.
+    world.sites[0].cluster.create(id(3), "other");
+    world.create(&terms()).unwrap();
+    world.run(6_000);
+    world.sites[1].refuses_topics = true;
+    let cluster = &mut world.sites[0].cluster;
+    cluster.create(id(2), "shop.new");
+    cluster.apply(Fact::TopicLinked(TopicLinked { topic: id(2), link: Some(cluster.link().id) }));
+    world.sites[0].logs.entry(TopicPartition { topic: id(2), partition: 0 }).or_default().start = 10;
+    world.run(12_000);
+    assert_reported_once_created(world, "shop.new/0 from offset 0 to 9");
+}
+
 #[test]
 fn an_overtaken_log_is_reported_unless_it_is_new() {
     let mut world = World::new();

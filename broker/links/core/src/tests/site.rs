@@ -92,6 +92,7 @@ pub(super) struct Site {
     pub(super) refuses_links: bool,
     pub(super) refuses_all_but_rights: bool,
     pub(super) refuses_rewinds: bool,
+    pub(super) refuses_topics: bool,
     /// A partition of `__consumer_offsets` that cannot be written.
     pub(super) unwritable: Option<u32>,
     pub(super) is_transaction_log_down: bool,
@@ -142,6 +143,7 @@ impl Site {
             refuses_links: false,
             refuses_all_but_rights: false,
             refuses_rewinds: false,
+            refuses_topics: false,
             unwritable: None,
             is_transaction_log_down: false,
             unmarked_topics: Vec::new(),
@@ -231,6 +233,9 @@ impl Site {
                 self.cluster.apply(Fact::LinkSet(Link { step: request.step + 1, ..links::link(&record)? }));
             }
             Some(Change::Remove(_)) => self.cluster.apply(Fact::LinkRemoved(LinkRemoved { link })),
+            Some(Change::MirrorTopic(_)) if self.refuses_topics => {
+                return Err(ApiError::new(ErrorCode::Timeout, "no answer"));
+            }
             Some(Change::MirrorTopic(request)) => self.cluster.mirror_topic(request),
             Some(Change::RecreateTopic(request)) => {
                 let topic = topic_id(&request.topic_id)?;
