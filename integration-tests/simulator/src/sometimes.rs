@@ -312,7 +312,7 @@ planted::listed! {
         WindowCrossedSwitch,
         TableReadAtMirror,
         EmptyAnswerJudged,
-        /// The mirror was overtaken before it had copied a record of a partition that was linked from its first one.
+        /// The mirror was overtaken before it had copied any record of a partition, and had to report it.
         EmptyLogOvertaken,
         RecoveryLostLinkChange,
         RecoveryLostSwitch,

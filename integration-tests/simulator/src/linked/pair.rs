@@ -264,6 +264,7 @@ impl Pair {
                 }
             }
             Outbound::Response { to, number, outcome } => {
+                self.laws.answers(from, &self.worlds[from].quorum.image, &outcome);
                 if let Some(delay) = self.wan.send(from, self.now, &mut self.rng) {
                     self.worlds[from.other()].to_broker(to.id, to.life, delay, LinkMessage::response(number, outcome));
                 }

@@ -78,6 +78,8 @@ pub(super) struct LinkLaws {
     pub(super) connected: BTreeMap<u64, u64>,
     survivors: survivors::Survivors,
     trimmed: BTreeMap<TopicPartition, trims::Trimmed>,
+    /// By id of an owner's cut, the topics whose log starts it shows.
+    shown_starts: BTreeMap<u64, BTreeSet<TopicId>>,
     /// A partition that was overtaken while this cluster was the mirror.
     pub(super) overtaken: [Option<TopicPartition>; 2],
     /// Commits that were last sent to a former owner: the era, whether it was a retry, and the law that forbids it to write.
@@ -142,6 +144,7 @@ impl LinkLaws {
             connected: BTreeMap::new(),
             survivors: Default::default(),
             trimmed: BTreeMap::new(),
+            shown_starts: BTreeMap::new(),
             overtaken: [None; 2],
             forbidden_commits: BTreeMap::new(),
             unheld: BTreeMap::new(),
@@ -165,6 +168,7 @@ impl LinkLaws {
     pub(super) fn crosses(&mut self, from: &World, now: Millis, request: &LinkRequest) {
         if let LinkRequest::Peer(PeerRequest { request: Some(peer_request::Request::Sync(sync)) }) = request {
             sync.confirmed.iter().for_each(|cut| self.owners.cut_confirmed(cut.inexact.is_some()));
+            sync.confirmed.iter().for_each(|cut| self.note_starts_seen(cut.id));
             if let Some((cut, age_ms)) = sync.confirmed.as_ref().zip(sync.rpo_ms) {
                 self.bounds.cut_stored(from.start_of_rpo(now, age_ms), |id| {
                     cut.topics.iter().any(|it| it.topic_id[..] == id.0.as_bytes()[..] && !it.partitions.is_empty())
@@ -331,6 +335,7 @@ impl LinkLaws {
         self.count_terms(before, after);
         self.follow_patterns(worlds, opens);
         self.follow_bound(worlds, opens, world.now);
+        self.follow_starts_seen(worlds, opens);
         self.count_steps(world, before, (was, is));
         if side != self.owner() {
             let discarded = after.topics.deleted().filter(|topic| !topic.is_restorable());

@@ -1,9 +1,11 @@
 //! Where logs may start. Only retention and requests remove records, and a mirror that this overtakes has to report it.
 
-use super::LinkLaws;
 use super::logs::Tree;
+use super::{LinkLaws, link_in};
+use crate::cluster::Cluster;
 use crate::laws::{Law, holds};
 use crate::linked::Side;
+use crate::linked::outside::{LinkOutcome, LinkResponse};
 use crate::plan::{INPUT, LEDGER, TABLE};
 use crate::process::Process;
 use crate::sometimes::Sometimes;
@@ -13,6 +15,8 @@ use broker_replica::RoleName;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::Rewind;
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::link::v1::{PeerResponse, peer_response};
 
 /// What has been removed from a partition, in either cluster.
 #[derive(Debug, Default)]
@@ -22,6 +26,8 @@ pub(super) struct Trimmed {
     led: [Option<Led>; 2],
     /// It had no record yet when its topic was in the mirror's cut, so the link has to copy it from offset 0.
     is_linked_from_zero: bool,
+    /// Where it began at most when the mirror had stored a cut that showed its start, even if the mirror lacked the topic then.
+    owed_from: Option<u64>,
 }
 
 /// The log of a cluster's leader, when one last knew its high watermark.
@@ -83,6 +89,37 @@ impl LinkLaws {
         Ok(())
     }
 
+    /// A broker answers the other cluster. Only topics that are never deleted or excluded count, since the others begin anew.
+    pub(in crate::linked) fn answers(&mut self, side: Side, image: &MetadataImage, outcome: &LinkOutcome) {
+        let Ok(LinkResponse::Peer(PeerResponse { response: Some(peer_response::Response::Sync(sync)) })) = outcome
+        else {
+            return;
+        };
+        let Some(cut) = sync.cut.as_ref().filter(|cut| side == self.owner() && cut.inexact.is_none()) else { return };
+        let shown = cut.topics.iter().filter(|it| !it.partitions.is_empty());
+        let shown = shown.filter_map(|it| image.topics.get(topic_id(&it.topic_id).ok()?));
+        let lasting = shown.filter(|topic| [INPUT, LEDGER, TABLE].contains(&topic.name.as_str()));
+        self.shown_starts.insert(cut.id, lasting.map(|topic| topic.id).collect());
+    }
+
+    /// The mirror confirms a cut, and so has seen the starts in it.
+    pub(super) fn note_starts_seen(&mut self, cut: u64) {
+        let Some(topics) = self.shown_starts.remove(&cut) else { return };
+        for (_, known) in self.trimmed.iter_mut().filter(|(at, _)| topics.contains(&at.topic)) {
+            known.owed_from = known.owed_from.or(Some(known.start.max(known.asked)));
+        }
+    }
+
+    /// What a mirror has seen counts only while both clusters keep their roles.
+    pub(super) fn follow_starts_seen(&mut self, worlds: &[Cluster; 2], has_switched: bool) {
+        let [owner, mirror] = [self.owner(), self.owner().other()].map(|side| link_in(&worlds[side].quorum.image));
+        let runs = owner.zip(mirror).is_some_and(|(owner, mirror)| owner.state.owns() && mirror.state.copies());
+        if has_switched || !runs {
+            self.shown_starts.clear();
+            self.trimmed.values_mut().for_each(|known| known.owed_from = None);
+        }
+    }
+
     /// Topics may have joined the mirror's cut, left the link or got partitions.
     pub(super) fn note_empty_logs(&mut self) {
         for (at, tree) in &self.trees {
@@ -93,11 +130,12 @@ impl LinkLaws {
     }
 
     /// The controllers order a mirror's log to begin anew at `start`. It was overtaken if it ends earlier, unless this is the first copy
-    /// of a log that may have had records before it was linked.
+    /// of a log, and the mirror may never have seen it begin below `start`.
     pub(super) fn note_overtaking(&mut self, side: Side, before: &MetadataImage, at: TopicPartition, start: u64) {
         let Some(known) = self.trimmed.get(&at) else { return };
         let Some(led) = known.led[side].filter(|led| led.rewind == before.links.foreign_log(at).rewind) else { return };
-        if (led.high_watermark > 0 || known.is_linked_from_zero) && led.end < start {
+        let is_owed = known.is_linked_from_zero || known.owed_from.is_some_and(|from| from < start);
+        if (led.high_watermark > 0 || is_owed) && led.end < start {
             self.tally.saw_if(led.high_watermark == 0, Sometimes::EmptyLogOvertaken);
             self.overtaken[side] = Some(at);
         }
