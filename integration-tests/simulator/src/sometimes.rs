@@ -256,7 +256,7 @@ planted::listed! {
         CompactedLogCopiedAnew,
         /// The terms of the link were changed in a cluster.
         TermsChanged,
-        /// A mirror that had been throttled below its load kept up under a higher throttle.
+        /// A mirror that a throttle had put too far behind for a switchover caught up under a higher one.
         MirrorKeptUpUnderThrottle,
         /// A broker that the throttle was delaying got more than its share.
         ThrottleBorrowed,

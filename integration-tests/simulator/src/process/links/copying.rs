@@ -11,7 +11,7 @@ use crate::linked::outside::{LinkOut, LinkOutcome, LinkRequest, LinkResponse, Re
 use broker_engine::partition::OffsetQuestion;
 use broker_engine::partition::foreign::ForeignAppend;
 use broker_mirror::planner::{
-    Answer, Append, Ask, Done, Effect, Fetch, Fetched, Inherit, JobId, Leader, Outcome, Planner, Shape, Wanted,
+    Answer, Append, Ask, Done, Effect, Fetch, Fetched, Inherit, JobId, Lane, Leader, Outcome, Planner, Shape, Wanted,
 };
 use broker_replica::LogShape;
 use broker_replica::input::Inheritance;
@@ -70,7 +70,10 @@ impl Process {
         }
         for effect in copying.planner.effects(moment.at) {
             match effect {
-                Effect::Ask(Ask { id, broker, question, .. }) => {
+                Effect::Ask(Ask { id, broker, lane, question, .. }) => {
+                    if matches!(lane, Lane::Poll | Lane::Bulk(_)) {
+                        self.links.allowed_bytes = self.links.fetched_bytes;
+                    }
                     let number = self.links.expect(Purpose::Copy(id), moment.at + PATIENCE_MS);
                     self.links.out.push(LinkOut::CallPeer(number, broker.map(BrokerId), LinkRequest::Copy(question)));
                 }
@@ -121,6 +124,13 @@ impl Process {
             Ok(LinkResponse::Copy(done)) => done,
             other => Done::Failed(other.expect_err("a response is of the kind of its request")),
         };
+        if let Done::Fetched(fetched) = &done {
+            for answer in fetched.partitions.values() {
+                if let Outcome::Records(records) = &answer.outcome {
+                    self.links.fetched_bytes += records.len() as u64;
+                }
+            }
+        }
         let local = self.now(now).at;
         self.links.copying.done(id, done, local);
     }

@@ -89,6 +89,10 @@ pub(crate) struct LinkShell {
     pub(crate) spares_mirror: bool,
     pub(crate) serves_large_fetches: bool,
     pub(crate) takes_throttle_grants: bool,
+    /// The bytes of records that its fetches have brought.
+    pub(crate) fetched_bytes: u64,
+    /// The same when it last sent a fetch that a throttle has to allow.
+    pub(crate) allowed_bytes: u64,
     /// To be sent in this turn.
     pub(crate) out: Vec<LinkOut>,
 }
