@@ -105,9 +105,14 @@ impl WrittenPatch {
         !self.is_finalized
     }
 
-    /// Waits for the disk.
+    /// Waits for the disk. If that refuses the patch of a finalized segment, reads find the damage again.
     pub fn sync(self) -> Result<(), LogError> {
-        self.file.sync().map_err(LogError::io("sync", &self.path))
+        let synced = self.file.sync();
+        // Elsewhere the next start needs the cache, to write the unsynced appends again.
+        if synced.is_err() && self.is_finalized {
+            self.file.drop_cache().map_err(LogError::read(&self.path))?;
+        }
+        synced.map_err(LogError::io("sync", &self.path))
     }
 }
 

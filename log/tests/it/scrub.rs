@@ -122,7 +122,7 @@ fn fail_syncs(disk: &MemStorage) {
     })));
 }
 
-/// Damages this byte of a closed segment, and restarts on the same boot with a patch that only the page cache has.
+/// Damages this byte of a closed segment, and restarts on the same boot after a patch that has not reached the disk.
 fn restarted_with_cached_patch(position: u64, sync_fails: bool) -> (MemStorage, Log, Flaw) {
     let ((disk, mut log), (_, source)) = (written(40_000, 0), written(40_000, 0));
     flip(&disk, 0, position);
@@ -136,7 +136,7 @@ fn restarted_with_cached_patch(position: u64, sync_fails: bool) -> (MemStorage, 
     disk.kill_process();
     drop(log);
     let (log, _) = open(&disk, config(40_000));
-    assert!(flaws(&log).is_empty(), "the page cache has the patch");
+    assert_eq!(flaws(&log).is_empty(), !sync_fails, "only a patch that was not refused is in the page cache");
     (disk, log, flaw)
 }
 
@@ -183,8 +183,9 @@ fn a_refused_patch_of_a_finalized_segment_leaves_the_log_usable_and_its_damage_i
     assert!(!unsynced.endangers_appends());
     fail_syncs(&disk);
     unsynced.sync().expect_err("the disk is dying");
+    assert_eq!(flaws(&log).len(), 1);
+    let again = look_again(&log, &flaw).expect("it needs no sync").expect("the disk is still damaged");
     disk.set_hook(None);
-    let again = look_again(&log, &flaw).expect("step").expect("the disk is still damaged");
     mend(&mut log, &again, &source);
     assert_sound_after_power_failure(&disk, log);
 }
