@@ -19,6 +19,7 @@ use crate::history::Archive;
 use crate::limits::{CALLS_IN_FLIGHT, STALLED_WINDOW_CUTS, STALLED_WINDOW_MS, WARNINGS_MAX};
 use crate::listing::{Listed, Lister, Order};
 use crate::names::Kind;
+use crate::notes::FAILED;
 use crate::pb;
 use crate::rows::{label, time_text};
 use crate::store::Entry;
@@ -55,6 +56,8 @@ pub struct Expired {
     pub refusal: Option<String>,
     /// The damage that keeps most of what has left the window.
     pub holdup: Option<String>,
+    /// It has not looked for damage, because it found no cut at which its window may begin.
+    pub is_unjudged: bool,
     pub warnings: Vec<String>,
 }
 
@@ -149,12 +152,14 @@ fn stall_warning(complete: Option<&pb::Cut>, newest: &pb::Cut) -> Option<String>
 impl Archive {
     pub async fn expire(&self, expiry: &Expiry, progress: OnProgress<'_>) -> Result<Expired> {
         let mut outcome = self.cross_checked().delete_unneeded(expiry, progress).await;
-        if expiry.is_dry_run {
+        // Before the first floor, nothing has left the window.
+        let knows_nothing = |expired: &Expired| expired.is_unjudged && expired.floor > 1 && expired.holdup.is_none();
+        if expiry.is_dry_run || outcome.as_ref().is_ok_and(knows_nothing) {
             return outcome;
         }
         let cause = match &outcome {
             Ok(expired) => expired.holdup.clone(),
-            Err(error) => Some(format!("it has failed: {error}")),
+            Err(error) => Some(format!("{FAILED}{error}")),
         };
         let noted = self.note_holdup(cause.as_deref()).await;
         if let (Ok(expired), Err(error)) = (&mut outcome, noted) {
@@ -196,7 +201,8 @@ impl Archive {
         }
         let oldest = self.first_readable_cut(floor..=newest.number).await?.map(|stored| label(&stored.cut));
         let (holdup, warnings) = (needed.holdup.take(), std::mem::take(&mut needed.warnings));
-        let mut expired = Expired { floor, oldest, holdup, warnings, ..Expired::default() };
+        let mut expired =
+            Expired { floor, oldest, holdup, is_unjudged: new_floor.is_none(), warnings, ..Expired::default() };
         let kinds: Vec<Kind> = Kind::ESSENTIAL.into_iter().chain([Kind::Map]).collect();
         let passes = kinds.len() as u64;
         for (passes_done, kind) in (0..).zip(kinds) {

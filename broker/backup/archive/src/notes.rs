@@ -11,12 +11,22 @@ use crate::limits::{NOTE_CHARS_MAX, SMALL_OBJECT_BYTES_MAX};
 use crate::names::last_part;
 use crate::store::Entry;
 
+/// Begins the note of an expiry that has ended with an error. It is stored.
+pub(crate) const FAILED: &str = "it has failed: ";
+
 /// Why the last expiry has not deleted all that had left the window.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holdup {
     /// Since 1970, by the store's clock.
     pub noted_ms: u64,
     pub cause: String,
+}
+
+impl Holdup {
+    /// Whether the expiry has ended with an error, instead of keeping what damaged objects may need.
+    pub fn is_failure(&self) -> bool {
+        self.cause.starts_with(FAILED)
+    }
 }
 
 fn printable(text: &str) -> String {

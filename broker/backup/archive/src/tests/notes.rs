@@ -46,6 +46,15 @@ fn what_holds_up_an_expiry_is_noted_until_one_goes_well_and_a_dry_run_changes_no
 }
 
 #[test]
+fn an_expiry_that_has_not_judged_the_window_ends_no_note() {
+    let story = held_up();
+    let archive = &story.scribe.archive;
+    expire(archive, KEEP_MS).unwrap();
+    assert!(expire(archive, 1_000 * KEEP_MS).unwrap().is_unjudged);
+    assert!(cause(archive).is_some());
+}
+
+#[test]
 fn a_failure_is_noted_and_a_locked_note_is_overruled_once_and_deleted_later() {
     let story = Story::long(40);
     let (store, archive) = story.fork();

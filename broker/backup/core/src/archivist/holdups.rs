@@ -25,10 +25,15 @@ impl Holdups {
     }
 
     pub(super) fn problem(&self) -> Option<BackupProblem> {
-        let Holdup { noted_ms, cause } = self.noted.as_ref()?;
-        let cure = "remove the cause: put a lost object back from a copy, remove the pin that needs it, or let the deleted topic that \
-                    needs it be purged and leave the window; then run `seawall backup expire` again";
-        Some(late(&format!("the expiry of {} has noted that {cause}", time_text(*noted_ms)), cure))
+        let holdup = self.noted.as_ref()?;
+        let cure = match holdup.is_failure() {
+            true => "remove the cause of the error, and run `seawall backup expire` again",
+            false => {
+                "put the lost object back from a copy, remove the pin that needs it, or let the deleted topic that needs it be purged \
+                 and leave the window; then run `seawall backup expire` again"
+            }
+        };
+        Some(late(&format!("the expiry of {} has noted that {}", time_text(holdup.noted_ms), holdup.cause), cure))
     }
 }
 
