@@ -471,8 +471,13 @@ impl Group {
         shared.cluster.edit_routes(|routes| routes.group_topics.extend(names.iter().map(|name| name.to_string())));
         let leaders = names.iter().map(|name| shared.cluster.topic(name, config.request_timeout_ms));
         let known = join_all(leaders).await;
-        if shared.cluster.routes().left_behind().iter().any(|name| names.contains(name.as_str())) {
-            // The offsets here may be those of a namesake. The next heartbeat takes it out of the assignment.
+        // Their offsets here may be those of a namesake. The next heartbeat takes them out of the assignment.
+        let drop_left_behind = |parts: &mut BTreeSet<AssignedPartition>| {
+            let left_behind = shared.cluster.routes().left_behind();
+            parts.retain(|part| !left_behind.contains(&*part.key.topic));
+        };
+        drop_left_behind(&mut parts);
+        if parts.is_empty() && !names.is_empty() {
             tokio::time::sleep_until(clock.instant(clock.now() + POLL_PAUSE_MS)).await;
             return Ok(Vec::new());
         }
@@ -500,6 +505,8 @@ impl Group {
                 }
             }
         };
+        // A retry may have followed the group to another cluster.
+        drop_left_behind(&mut parts);
         starting_points(parts, answer)
     }
 

@@ -208,7 +208,7 @@ impl Consumer {
     /// [`Error::LogTruncated`], [`Error::StartUnverified`], [`Error::TopicReplaced`], [`Error::Undecodable`] (seek to its `next` to skip
     /// such records), and refusals that no retry can change. The code `OffsetNotAvailable` stops nothing: it says that a partition
     /// was handed over or lost before an automatic commit covered its seek. The message names the partitions and the causes.
-    /// [`Error::SpansClusters`] comes once, and stops only the topics that it names.
+    /// [`Error::SpansClusters`] comes once, and stops the topics that it names. If the member has named no others, it leaves its group.
     pub async fn recv(&mut self) -> Result<ConsumerRecord, Error> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }

@@ -35,6 +35,7 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
     }
     shared.cluster.refuse_namesakes(topics.names()).await?;
     shared.cluster.edit_routes(|routes| routes.group_topics = topics.names().iter().cloned().collect());
+    let began = shared.cluster.clock().now();
     shared.cluster.place_topics(topics.names()).await;
     let group = Arc::new(Group {
         name: name.to_owned(),
@@ -60,7 +61,7 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
         shared: shared.clone(),
         group: group.clone(),
         membership: Membership::new(settings, machine::random(), now),
-        joining: Some((accepted, now)),
+        joining: Some((accepted, began)),
         join_timeout_ms: config.client.request_timeout_ms,
         heartbeat: None,
         releasing: None,
@@ -321,7 +322,9 @@ impl Task {
                 }
                 drop(state);
                 self.shared.wake.notify_one();
-                tracing::info!(target: LOG_TARGET, group = %self.group.name, partitions = begins.len(), "took partitions");
+                if !begins.is_empty() {
+                    tracing::info!(target: LOG_TARGET, group = %self.group.name, partitions = begins.len(), "took partitions");
+                }
                 self.membership.taken(begins.into_iter().map(|(part, _)| part).collect());
             }
             Changed::Left => {
