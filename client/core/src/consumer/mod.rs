@@ -129,6 +129,7 @@ impl Consumer {
     ///
     /// Errors: the group refuses the member, or there is no success within `request.timeout.ms`. If another member
     /// has the instance id, this tries for at least a minute. [`Error::AmbiguousTopic`]: two clusters have one of the topics.
+    /// [`Error::SpansClusters`]: the group is in another cluster than all of them.
     pub async fn subscribe(&self, topics: impl Into<Topics>, group: &str) -> Result<(), Error> {
         let topics = topics.into();
         group::subscribe(&self.shared, topics, group).await

@@ -155,15 +155,12 @@ impl Caller {
             if call.wants_cut && response.cut.is_none() {
                 self.next_at = self.next_at.min(now.mono + ROUND_MS / 2);
             }
-            mirror.copying.received(
-                cx,
-                shared,
-                &mut mirror.following,
-                response,
-                theirs.as_ref(),
-                call.wants_cut.then_some(call.at),
-            );
-            mirror.note_origins(cx, shared);
+            let has_news = response.cut.is_some() || response.catalog.is_some();
+            let asked_at = call.wants_cut.then_some(call.at);
+            mirror.copying.received(cx, shared, &mut mirror.following, response, theirs.as_ref(), asked_at);
+            if has_news {
+                mirror.note_origins(cx, shared);
+            }
         }
     }
 

@@ -95,6 +95,11 @@ impl Origins {
                 if log.is_some_and(|log| log.end.high_watermark > 0) {
                     return 0;
                 }
+                // No survey has shown yet whether a copy from before this coordinator's time has records.
+                let is_older = image.topics.get(id).is_some() && shared.cut.as_ref().is_some_and(|cut| cut.knows(id));
+                if log.is_none() && presumed == UNSEEN && is_older {
+                    return ASSUMED;
+                }
                 let start = log.and_then(|log| log.copy.peer_log_start).or_else(|| Some(newest?.end(at)?.log_start));
                 // A log that is seen to begin at 0 confirms the assumption.
                 let start = start.filter(|start| *start == 0 || presumed == UNSEEN);
