@@ -128,15 +128,17 @@ fn restarted_with_cached_patch(position: u64, sync_fails: bool) -> (MemStorage, 
     flip(&disk, 0, position);
     let flaw = flaws(&log).remove(0);
     let patch = flaw.patch(copy_for(&flaw, &source)).expect("they are the same batches");
-    let unsynced = log.mend(patch).expect("write").expect("the log is unchanged");
+    drop(log.mend(patch).expect("write").expect("the log is unchanged"));
     if sync_fails {
+        // Like a write-back that fails after the process has gone.
+        let file = disk.open(&flaw.damage.file).expect("a segment");
         fail_syncs(&disk);
-        unsynced.sync().expect_err("the disk is dying");
+        file.sync().expect_err("the disk is dying");
     }
     disk.kill_process();
     drop(log);
     let (log, _) = open(&disk, config(40_000));
-    assert_eq!(flaws(&log).is_empty(), !sync_fails, "only a patch that was not refused is in the page cache");
+    assert!(flaws(&log).is_empty(), "the page cache has the patch");
     (disk, log, flaw)
 }
 

@@ -152,9 +152,19 @@ fn stall_warning(complete: Option<&pb::Cut>, newest: &pb::Cut) -> Option<String>
 impl Archive {
     pub async fn expire(&self, expiry: &Expiry, progress: OnProgress<'_>) -> Result<Expired> {
         let mut outcome = self.cross_checked().delete_unneeded(expiry, progress).await;
+        if expiry.is_dry_run {
+            return outcome;
+        }
         // Before the first floor, nothing has left the window.
-        let knows_nothing = |expired: &Expired| expired.is_unjudged && expired.floor > 1 && expired.holdup.is_none();
-        if expiry.is_dry_run || outcome.as_ref().is_ok_and(knows_nothing) {
+        if let Ok(expired) = &mut outcome
+            && expired.is_unjudged
+            && expired.floor > 1
+            && expired.holdup.is_none()
+        {
+            if let Ok(Some(noted)) = self.holdup().await {
+                let why = "no cut is old enough to begin the window, so health goes on reporting what an earlier expiry has noted";
+                expired.warnings.push(format!("{why}: {}", noted.cause));
+            }
             return outcome;
         }
         let cause = match &outcome {

@@ -50,7 +50,8 @@ fn an_expiry_that_has_not_judged_the_window_ends_no_note() {
     let story = held_up();
     let archive = &story.scribe.archive;
     expire(archive, KEEP_MS).unwrap();
-    assert!(expire(archive, 1_000 * KEEP_MS).unwrap().is_unjudged);
+    let warnings = expire(archive, 1_000 * KEEP_MS).unwrap().warnings;
+    assert!(warnings.concat().contains("health goes on reporting"), "{warnings:?}");
     assert!(cause(archive).is_some());
 }
 
