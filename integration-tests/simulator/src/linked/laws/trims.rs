@@ -138,6 +138,9 @@ impl LinkLaws {
         if (led.high_watermark > 0 || is_owed) && led.end < start {
             self.tally.saw_if(led.high_watermark == 0, Sometimes::EmptyLogOvertaken);
             self.overtaken[side] = Some(at);
+            // Neither cluster has the earlier records now, so a connector's offsets among them survive no failover.
+            let gone = self.trees[&at].batches.iter().filter(|batch| batch.header.next_offset() <= start);
+            gone.flat_map(|batch| &batch.values).for_each(|(_, value)| _ = self.connected.remove(value));
         }
     }
 }
