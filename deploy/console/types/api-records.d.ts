@@ -220,12 +220,15 @@ export interface LinkTopic {
   lag_records: number | null;
   /** Whether it is in the last cut. */
   complete: boolean;
+  /** Whether the mirror's copy of some partition begins above offset 0. */
+  begins_above_zero?: boolean;
   partitions?: {
     partition: number;
     state: "agrees" | "diverged" | "overtaken" | "missing" | "failed" | null;
     high_watermark: number | null;
     peer_high_watermark: number | null;
     cut: number | null;
+    copied_from?: number;
     detail: string | null;
   }[];
 }

@@ -54,6 +54,7 @@ pub(super) fn describe(link: &Link) -> String {
     let partial = |rpo| format!("{}, except for what is held back or not in the cut", seconds(Some(rpo)));
     lines.extend(link.partial_rpo_seconds.map(|rpo| ("partial RPO", partial(rpo))));
     lines.push(("copying", format!("{}/s", size(link.bytes_per_second))));
+    lines.extend(copies_above_zero(&link.topics).map(|text| ("copied from", text)));
     lines.extend(link.last_switch.as_ref().map(|switch| ("last switch", last_switch(switch))));
     lines.extend(link.accepted_access.iter().map(|right| ("accepted access", right.clone())));
     let warnings = link.last_switch.iter().flat_map(|switch| &switch.warnings);
@@ -64,6 +65,16 @@ pub(super) fn describe(link: &Link) -> String {
     lines.extend(link.delayed.iter().map(|change| ("delayed", change.clone())));
     let problems: String = link.problems.iter().map(problem).collect();
     format!("{}{}{problems}", facts(&lines), topics_table(&link.topics))
+}
+
+fn copies_above_zero(topics: &[LinkTopic]) -> Option<String> {
+    let mut above = topics.iter().filter(|topic| topic.begins_above_zero);
+    let first = &above.next()?.name;
+    let more = match above.count() {
+        0 => String::new(),
+        others => format!(" (and {others} more)"),
+    };
+    Some(format!("above offset 0 in {first}{more}; the source has deleted the earlier records (see --partitions)"))
 }
 
 fn last_switch(switch: &Switch) -> String {
@@ -100,10 +111,12 @@ fn topics_table(topics: &[LinkTopic]) -> String {
     }
     let row = |topic: &LinkTopic, p: &LinkPartition| {
         let [here, peer, cut] = [p.high_watermark, p.peer_high_watermark, p.cut].map(known);
-        cells(&[&topic.name, &p.partition, &or_dash(p.state), &here, &peer, &cut, &or_dash(p.detail.as_ref())])
+        let (from, detail) = (or_dash(p.copied_from), or_dash(p.detail.as_ref()));
+        cells(&[&topic.name, &p.partition, &or_dash(p.state), &here, &peer, &cut, &from, &detail])
     };
     let rows = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| row(topic, partition)));
-    format!("\n{}\n", table(&["topic", "partition", "state", "end here", "end at peer", "cut", "detail"], rows))
+    let head = ["topic", "partition", "state", "end here", "end at peer", "cut", "copied from", "detail"];
+    format!("\n{}\n", table(&head, rows))
 }
 
 pub(super) fn check(view: &LinkCheck) -> String {
@@ -190,7 +203,9 @@ fn outcomes(all: &[Outcome]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use client_core::admin::wire_links::{PartitionOutcome, SwitchReport};
+    use client_core::admin::wire_links::{
+        LinkDescription, PartitionOutcome, PartitionStatus, SwitchReport, TopicStatus,
+    };
 
     fn failover(outcomes: Vec<PartitionOutcome>, is_atomic: bool) -> Switch {
         let kind = SwitchKind::Failover.into();
@@ -210,6 +225,22 @@ mod tests {
             set aside:     0 records";
         assert_eq!(text, expected);
         assert!(switch("dr", SwitchKind::Failover, &failover(Vec::new(), false)).contains("MAY BE TORN"));
+    }
+
+    #[test]
+    fn a_description_says_where_copies_begin() {
+        let text = |from: u64| {
+            let topic = |name: &str| TopicStatus {
+                name: name.to_owned(),
+                begins_above_zero: from > 0,
+                partitions: vec![PartitionStatus { copied_from: Some(from), ..Default::default() }],
+                ..Default::default()
+            };
+            describe(&Link::from(&LinkDescription { topic_status: vec![topic("a"), topic("b")], ..Default::default() }))
+        };
+        let (whole, later) = (text(0), text(4711));
+        assert!(!whole.contains("above offset 0"), "{whole}");
+        assert!(later.contains("above offset 0 in a (and 1 more)") && later.contains("4711"), "{later}");
     }
 
     #[test]

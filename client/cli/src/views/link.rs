@@ -172,6 +172,9 @@ pub struct LinkTopic {
     pub lag_records: Option<u64>,
     /// Whether it is in the last cut, so that a failover keeps its transactions whole.
     pub complete: bool,
+    /// Whether the mirror's copy of some partition begins above offset 0.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub begins_above_zero: bool,
     /// Empty unless they were requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<LinkPartition>,
@@ -184,6 +187,7 @@ impl From<&wire_links::TopicStatus> for LinkTopic {
             partition_count: topic.partition_count,
             lag_records: topic.lag_records,
             complete: topic.is_complete,
+            begins_above_zero: topic.begins_above_zero,
             partitions: each(&topic.partitions),
         }
     }
@@ -198,6 +202,9 @@ pub struct LinkPartition {
     pub peer_high_watermark: Option<u64>,
     /// Its offset in the last cut.
     pub cut: Option<u64>,
+    /// Where a mirror's copy begins. It may never have had the earlier records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copied_from: Option<u64>,
     pub detail: Option<String>,
 }
 
@@ -217,6 +224,7 @@ impl From<&wire_links::PartitionStatus> for LinkPartition {
             high_watermark: partition.high_watermark,
             peer_high_watermark: partition.peer_high_watermark,
             cut: partition.cut,
+            copied_from: partition.copied_from,
             detail: given(&partition.detail),
         }
     }

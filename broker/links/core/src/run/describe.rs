@@ -21,6 +21,7 @@ use super::problems::{Faults, first_of, problems};
 use super::role::Role;
 use super::shared::Shared;
 use super::short_copies;
+use super::skips::copied_from;
 use super::switch_progress::awaited;
 use crate::catalog::findings::shown;
 use crate::catalog::{added_topics, suspension};
@@ -59,7 +60,7 @@ impl Status<'_> {
         now: Now,
     ) -> LinkDescription {
         let short = short_copies::topics(self.shared, self.role, image, link);
-        let status = |topic| self.topic_status(link, topic, &short, request.with_partitions, now);
+        let status = |topic| self.topic_status(image, link, topic, &short, request.with_partitions, now);
         let mut topic_status: Vec<TopicStatus> = topics_of(image, link.id).map(status).collect();
         topic_status.sort_by(|one, other| one.name.cmp(&other.name));
         let lag_records =
@@ -117,6 +118,7 @@ impl Status<'_> {
 
     fn topic_status(
         &self,
+        image: &MetadataImage,
         link: &Link,
         topic: &Topic,
         short: &BTreeSet<TopicId>,
@@ -136,6 +138,7 @@ impl Status<'_> {
                 cut: self.shared.grants.kept(at).filter(|_| has_cut),
                 detail: log.map_or("its leader has not answered".to_owned(), |log| log.copy.detail.clone()),
                 cut_epoch: self.shared.cut.as_ref().filter(|_| link.state.copies()).and_then(|cut| cut.last_epoch(at)),
+                copied_from: copied_from(self.shared, image, link, at),
             }
         };
         let is_copying = !link.terms.is_paused && self.shared.peer.is_reached(now);
@@ -154,6 +157,7 @@ impl Status<'_> {
             partition_count: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
             lag_records: self.faults.lags.get(&topic.id).copied().filter(is_known),
             is_complete: has_cut && !is_short && self.shared.grants.keep().contains_key(&topic.id),
+            begins_above_zero: link.state.copies() && self.faults.above_zero.contains(&topic.id),
             partitions: numbered(topic).take_while(|_| with_partitions).map(|(at, _)| status(at)).collect(),
         }
     }

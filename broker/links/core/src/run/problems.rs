@@ -6,7 +6,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::links::v1::{CopyState, SwitchKind};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::adoptions::rereading;
 use super::describe::{cut_age_ms, lag};
@@ -17,6 +17,7 @@ use super::mirror::Mirror;
 use super::reports::is_shown;
 use super::role::Role;
 use super::shared::Shared;
+use super::skips::copied_from;
 use super::switch_progress::awaited;
 use super::tombstones::{is_unmended, text_of};
 use super::unshown_groups;
@@ -34,6 +35,8 @@ use crate::state_topics::Concern;
 pub(super) struct Faults {
     /// Of the topics in which it is known for every partition.
     pub(super) lags: BTreeMap<TopicId, u64>,
+    /// The topics with a copy that begins above offset 0. That is no problem, since any old topic with retention has one.
+    pub(super) above_zero: BTreeSet<TopicId>,
     diverged: Trouble,
     missing: Trouble,
     failed: Trouble,
@@ -110,6 +113,9 @@ impl Faults {
             None => self.short.clear(),
         }
         self.lags = lags;
+        let is_above_zero = |at| copied_from(shared, image, link, at).is_some_and(|from| from > 0);
+        let above_zero = topics_of(image, link.id).filter(|topic| numbered(topic).any(|(at, _)| is_above_zero(at)));
+        self.above_zero = above_zero.map(|topic| topic.id).collect();
         self.state_topics = state_topic_concerns(image, link, role);
     }
 }

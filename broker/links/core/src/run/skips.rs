@@ -3,12 +3,15 @@
 //! To leave out those that were gone before their topic was linked, it stores where each log of the source began when the link first
 //! saw it, whether or not the mirror has the topic by then. A topic that may have been linked from its first record on counts from
 //! offset 0. Where it cannot tell which offsets are missing, it names all that may be, and says so.
+//!
+//! No source tells when it has deleted a record, so one that went between the linking and that first sight passes for gone before. The
+//! mirror therefore also states where each copy begins, which needs no word of the source and raises no alarm.
 
 use bytes::Bytes;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, LinkState};
+use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::link::v1::Catalog;
 use std::collections::BTreeMap;
@@ -156,6 +159,21 @@ impl FirstStarts {
     /// A partition that was added later has been linked from its first record on.
     fn of(&self, at: TopicPartition) -> i64 {
         self.offsets.get(at.partition as usize).copied().unwrap_or(0)
+    }
+}
+
+/// Where a mirror's copy begins: it may never have had the earlier records. None in any other role, and while it is not known.
+///
+/// A log skips offsets only by a rewind that empties it. Where the image may no longer show that one, the log's start stands in for it.
+pub(super) fn copied_from(shared: &Shared, image: &MetadataImage, link: &Link, at: TopicPartition) -> Option<u64> {
+    if !link.state.copies() {
+        return None;
+    }
+    let was_recovered = image.cluster.incarnation > 1;
+    match image.links.foreign_log(at).rewind {
+        Some(Rewind { to: RewindTo::Empty(start), .. }) => Some(start),
+        None | Some(Rewind { number: 1, .. }) if !was_recovered => Some(0),
+        _ => shared.surveys.seen.get(at).map(|log| log.end.log_start),
     }
 }
 

@@ -6,7 +6,7 @@ use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, LeaderEpoch, LinkId, TopicPartition};
 use protocol::metadata::backup::{Restore, Tenure};
 use protocol::metadata::links::LinkState::{Mirroring, Owning};
-use protocol::metadata::links::{Link, RewindTo, Terms};
+use protocol::metadata::links::{Link, Rewind, RewindTo, Terms};
 use protocol::metadata::record::{ConfigResource, Fact, PartitionChange, PartitionsChanged, TopicLinked};
 use protocol::metadata::record::{RestoreEnded, RestoredLog, TopicRestoring};
 use protocol::rpc::convert::topic_id_bytes;
@@ -18,6 +18,7 @@ use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, PatternL
 use protocol::rpc::pb::links::v1::{DescribeLinksRequest, coordinator_response::Response};
 use protocol::rpc::pb::links::v1::{SwitchLinkRequest, SwitchReport};
 
+use super::recovery::recover;
 use super::reports::overtake;
 use super::site::Entry;
 use super::switching::with_every_crash;
@@ -436,6 +437,48 @@ fn a_new_topic_that_the_mirror_cannot_create_at_first_counts_from_offset_0() {
     world.sites[0].logs.entry(TopicPartition { topic: id(2), partition: 0 }).or_default().start = 10;
     world.run(12_000);
     assert_reported_once_created(world, "shop.new/0 from offset 0 to 9");
+}
+
+/// Whether this cluster says that a copy of `shop.orders` begins above offset 0, and where that of its first partition does.
+fn stated_start(world: &mut World, site: usize) -> (bool, Option<u64>) {
+    let topic = world.describe(site).topic_status.into_iter().find(|it| it.name == "shop.orders").unwrap();
+    (topic.begins_above_zero, topic.partitions[0].copied_from)
+}
+
+#[test]
+fn a_mirror_says_where_a_copy_begins_whose_first_records_it_has_never_seen() {
+    for is_kafka in [false, true] {
+        let mut world = World::new();
+        world.is_kafka = is_kafka;
+        world.run(1_000);
+        world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(10);
+        world.create(&terms()).unwrap();
+        world.run(6_000);
+        assert_eq!(stated_start(&mut world, 1), (true, Some(10)), "{is_kafka}");
+        assert!(!has(&mut world, 1, "link-overtaken"), "an old topic with retention is no cause for alarm");
+        world.sites[1].logs.get_mut(&orders(0)).unwrap().trim(20);
+        world.restart(1);
+        world.run(6_000);
+        assert_eq!(stated_start(&mut world, 1), (true, Some(10)), "{is_kafka}");
+        // The image has only the last rewind.
+        let to = RewindTo::End(world.sites[1].log(orders(0)).end());
+        let number = world.sites[1].cluster.image.links.foreign_log(orders(0)).rewinds() + 1;
+        world.sites[1].rewind(orders(0), Rewind { number, to });
+        world.run(6_000);
+        assert_eq!(stated_start(&mut world, 1), (true, Some(20)), "{is_kafka}");
+    }
+}
+
+#[test]
+fn a_copy_that_has_had_every_record_begins_at_0_unless_a_recovery_may_have_lost_a_rewind() {
+    let mut world = World::linked(&terms());
+    world.sites[1].logs.get_mut(&orders(0)).unwrap().trim(10);
+    world.run(3_000);
+    assert_eq!([0, 1].map(|site| stated_start(&mut world, site)), [(false, None), (false, Some(0))]);
+    let survivor = world.sites[1].cluster.image.clone();
+    recover(&mut world, 1, survivor);
+    world.run(6_000);
+    assert_eq!(stated_start(&mut world, 1), (true, Some(10)));
 }
 
 #[test]
