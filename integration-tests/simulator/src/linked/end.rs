@@ -11,7 +11,7 @@ use crate::laws::Law;
 use crate::simulation::Simulation;
 use crate::sometimes::Sometimes;
 use protocol::ids::{Millis, TopicPartition};
-use protocol::metadata::links::LinkState;
+use protocol::metadata::links::{LinkState, RewindTo};
 use protocol::rpc::pb::admin::v1::{LinkProblem, LinkTerms};
 use protocol::rpc::pb::links::v1::CopyState;
 
@@ -40,7 +40,7 @@ impl Simulation {
         self.wait_for_link(Law::LinkComesToRest, |pair| {
             let unequal = || pair.unequal_topics().or_else(|| pair.unequal_logs(&Side::BOTH));
             let reported = || pair.reported_problem(since).or_else(|| pair.pending_divergence());
-            pair.unsettled_roles().or_else(unequal).or_else(reported)
+            pair.unsettled_roles().or_else(unequal).or_else(reported).or_else(|| pair.unstated_start())
         })?;
         self.wait_for_link(Law::MirrorGivesNoRight, |it| it.laws.rights.wider(it.laws.owner().other(), Millis::MAX))?;
         self.link.iter_mut().try_for_each(|pair| pair.laws.judge(&pair.worlds))
@@ -217,6 +217,20 @@ impl Pair {
             let agrees = statuses.any(|it| it.partition == at.partition && it.state() == CopyState::Agrees);
             (!agrees && self.laws.ends_differently(&self.worlds, at))
                 .then(|| format!("{mirror} does not report that {}/{} has diverged", topic.name, at.partition))
+        })
+    }
+
+    /// A mirror has to say where a log has begun anew, whether or not it owes a report of the records before that.
+    fn unstated_start(&self) -> Option<String> {
+        let mirror = self.laws.owner().other();
+        let ((_, said), image) = (self.operator.described[mirror].as_ref()?, &self.worlds[mirror].quorum.image);
+        let live = linked_partitions(image).filter(|(_, topic)| topic.is_live());
+        live.filter(|(at, _)| image.links.of_topic(at.topic).is_some()).find_map(|(at, topic)| {
+            let RewindTo::Empty(start @ 1..) = image.links.foreign_log(at).rewind?.to else { return None };
+            let named = said.topic_status.iter().filter(|it| it.name == topic.name && it.begins_above_zero);
+            let mut statuses = named.flat_map(|it| &it.partitions);
+            let is_stated = statuses.any(|it| it.partition == at.partition && it.copied_from == Some(start));
+            (!is_stated).then(|| format!("{mirror} does not say that its copy of {at} begins at {start}"))
         })
     }
 

@@ -130,7 +130,7 @@ impl LinkLaws {
     }
 
     /// The controllers order a mirror's log to begin anew at `start`. It was overtaken if it ends earlier, unless this is the first copy
-    /// of a log, and the mirror may never have seen it begin below `start`.
+    /// of a log, and the mirror may never have seen it begin below `start`. Then it only has to say where the copy begins (`unstated_start`).
     pub(super) fn note_overtaking(&mut self, side: Side, before: &MetadataImage, at: TopicPartition, start: u64) {
         let Some(known) = self.trimmed.get(&at) else { return };
         let Some(led) = known.led[side].filter(|led| led.rewind == before.links.foreign_log(at).rewind) else { return };
