@@ -9,7 +9,7 @@
 //!   pins again. So what such a cut loses is either copied again or warned of.
 //! * Objects of rounds that a future cut may still name stay, so it cannot race with an upload.
 //! * If it cannot tell what a damaged or missing object needs, everything up to that object's round stays. A note tells the cluster
-//!   of that, or of a failure.
+//!   of that or of a failure, and how far the expiry has got.
 //! * No single answer of the store proves that something is absent: a listing has to confirm a missing object, pins are listed twice,
 //!   and a pin counts as removed only if its witness is gone too.
 
@@ -58,6 +58,8 @@ pub struct Expired {
     pub holdup: Option<String>,
     /// It has not looked for damage, because it found no cut at which its window may begin.
     pub is_unjudged: bool,
+    /// The `elapsed_ms` of the window's first cut, if all is gone that neither the window nor a pin needs.
+    pub reached_ms: Option<u64>,
     pub warnings: Vec<String>,
 }
 
@@ -155,27 +157,30 @@ impl Archive {
         if expiry.is_dry_run {
             return outcome;
         }
-        // Before the first floor, nothing has left the window.
-        if let Ok(expired) = &mut outcome
-            && expired.is_unjudged
-            && expired.floor > 1
-            && expired.holdup.is_none()
-        {
-            if let Ok(Some(noted)) = self.holdup().await {
-                let why = "no cut is old enough to begin the window, so health goes on reporting what an earlier expiry has noted";
-                expired.warnings.push(format!("{why}: {}", noted.cause));
-            }
-            return outcome;
-        }
-        let cause = match &outcome {
-            Ok(expired) => expired.holdup.clone(),
-            Err(error) => Some(format!("{FAILED}{error}")),
-        };
-        let noted = self.note_holdup(cause.as_deref()).await;
+        let noted = self.note_outcome(expiry.keep_ms, &mut outcome).await;
         if let (Ok(expired), Err(error)) = (&mut outcome, noted) {
             expired.warnings.push(format!("the cluster may not learn the outcome of this expiry: {error}"));
         }
         outcome
+    }
+
+    /// What this expiry has not found out stays as an earlier one has noted it. A damaged note says nothing.
+    async fn note_outcome(&self, keep_ms: u64, outcome: &mut Result<Expired>) -> Result<()> {
+        if let Some(reached_ms) = outcome.as_ref().ok().and_then(|expired| expired.reached_ms) {
+            return self.write_note(keep_ms, reached_ms, None).await;
+        }
+        let earlier = tolerate(self.last_note().await)?.ok().flatten().unwrap_or_default();
+        let holdup = match outcome {
+            // Before the first floor, nothing has left the window.
+            Ok(expired) if expired.is_unjudged && expired.floor > 1 && expired.holdup.is_none() => {
+                let why = "no cut is old enough to begin the window, so health goes on reporting what an earlier expiry has noted";
+                expired.warnings.extend(earlier.holdup.as_ref().map(|holdup| format!("{why}: {holdup}")));
+                earlier.holdup
+            }
+            Ok(expired) => expired.holdup.clone(),
+            Err(error) => Some(format!("{FAILED}{error}")),
+        };
+        self.write_note(keep_ms, earlier.reached_ms, holdup.as_deref()).await
     }
 
     async fn delete_unneeded(&self, expiry: &Expiry, progress: OnProgress<'_>) -> Result<Expired> {
@@ -209,7 +214,8 @@ impl Archive {
                 self.find_needed(cuts, None, &mut needed).await?;
             }
         }
-        let oldest = self.first_readable_cut(floor..=newest.number).await?.map(|stored| label(&stored.cut));
+        let first = self.first_readable_cut(floor..=newest.number).await?;
+        let (oldest, oldest_ms) = first.map(|stored| (label(&stored.cut), stored.cut.elapsed_ms)).unzip();
         let (holdup, warnings) = (needed.holdup.take(), std::mem::take(&mut needed.warnings));
         let mut expired =
             Expired { floor, oldest, holdup, is_unjudged: new_floor.is_none(), warnings, ..Expired::default() };
@@ -226,6 +232,9 @@ impl Archive {
                 progress(expired.deleted.progress(done, newest.number));
             }
         }
+        // The small objects have no records, so it does not matter if one of them is locked.
+        let is_done = new_floor.is_some() && expired.holdup.is_none() && expired.refusal.is_none();
+        expired.reached_ms = oldest_ms.filter(|_| is_done);
         if let Some(spared) = spared {
             expired.warnings.extend(self.late_pins(floor, &spared).await?);
         }

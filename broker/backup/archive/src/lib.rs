@@ -57,7 +57,7 @@ pub use history::{Archive, first_object_for, histories};
 pub use keys::Keys;
 pub use listing::ShortName;
 pub use mapping::Mapped;
-pub use notes::Holdup;
+pub use notes::Note;
 pub use pack::{PackWriter, begins_pack, records_from};
 pub use pins::{Pinned, check_pin_name};
 pub use records::{Part, Piece, Unreadable};

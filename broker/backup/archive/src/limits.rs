@@ -83,7 +83,7 @@ pub const FINDINGS_MAX: usize = 10_000;
 /// Warnings about damaged objects in one answer. `verify` lists the others.
 pub const WARNINGS_MAX: usize = 10;
 
-/// Longest note of an expiry, characters. It has room for the names of two objects, and fits a small object whatever the characters are.
+/// Longest text in the note of an expiry, characters. It has room for the names of two objects, and fits a small object whatever the characters are.
 pub const NOTE_CHARS_MAX: usize = 600;
 
 /// An expiry warns if its window is longer by this much for want of a complete cut, ms. Uploads and elections take far less.

@@ -4,7 +4,7 @@
 //! * Inputs: images, the results of its jobs, reports of damage, and the time.
 //! * Effects: jobs. A round takes a cut, orders uploads and writes the cut (`rounds`). Seals (`seals`) and keeps (`orders`) follow from
 //!   the written cut. Beside the rounds it reads back what is stored (`checks`, `reviews`, `census`, `reported`), writes
-//!   `maps`, repacks the tails of deleted topics (`erasure`), and watches that erased records leave in time (`overdue`, `holdups`).
+//!   `maps`, repacks the tails of deleted topics (`erasure`), and watches that erased records leave in time (`overdue`, `expiries`).
 //! * Invariants:
 //!   * It continues only a cut of its own cluster, and only with the next number, which one writer can create. If another has been
 //!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
@@ -18,7 +18,7 @@ mod backlog;
 mod census;
 mod checks;
 mod erasure;
-mod holdups;
+mod expiries;
 mod inventory;
 mod maps;
 mod orders;
@@ -61,7 +61,7 @@ use anchors::Anchors;
 use backlog::Backlog;
 use checks::{Checks, Depth};
 pub use erasure::ERASURE_LATE;
-use holdups::Holdups;
+use expiries::Expiries;
 use maps::Maps;
 use orders::Peer;
 use overdue::Overdue;
@@ -111,7 +111,7 @@ enum Asked {
     Review { depth: Depth, review: Review, cause: Cause },
     Map { is_check: bool },
     Repack { round: u64, began_ms: u64, marks: BTreeMap<TopicPartition, (u64, Mark)> },
-    Holdup,
+    Note,
 }
 
 /// The state that builds on the loaded cut. It is discarded if the store turns out to have another newest cut.
@@ -175,7 +175,7 @@ pub struct Archivist {
     damaged: VecDeque<(Depth, Object, u64)>,
     work: Work,
     status: Status,
-    holdups: Holdups,
+    expiries: Expiries,
     last_job: u64,
     jobs: Vec<Job>,
 }
@@ -200,7 +200,7 @@ impl Archivist {
             damaged: VecDeque::new(),
             work: Work::default(),
             status: Status::new(now.mono),
-            holdups: Holdups::new(now.mono),
+            expiries: Expiries::default(),
             last_job: 0,
             jobs: Vec::new(),
         }
@@ -268,7 +268,8 @@ impl Archivist {
                 Ok(StoreDone::Repacked(places)) => self.repacked(&marks, places, None),
                 other => self.repacked(&marks, Repacked::new(), other.err()),
             },
-            (Some(Asked::Holdup), Done::Store(_, Ok(StoreDone::Holdup(noted)))) => self.holdups.noted = noted,
+            (Some(Asked::Note), Done::Store(_, Ok(StoreDone::Note(note)))) => self.expiries.read(note),
+            (Some(Asked::Note), Done::Store(_, Err(error))) => self.expiries.read_failed(error, now.mono),
             (Some(Asked::Links), Done::Links(_, answer)) => self.links_answered(answer.ok(), now),
             (Some(Asked::Store), Done::Store(_, Ok(done))) => self.stored(done, now),
             (Some(Asked::Store), Done::Store(_, Err(error))) => self.store_failed(error, now),
@@ -329,7 +330,7 @@ impl Archivist {
                 | StoreDone::Reviewed(_)
                 | StoreDone::Mapped(_)
                 | StoreDone::Repacked(_)
-                | StoreDone::Holdup(_),
+                | StoreDone::Note(_),
                 _,
             ) => self.load_again(),
         }

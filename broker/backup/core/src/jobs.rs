@@ -2,7 +2,7 @@
 //!
 //! Invariant: whoever runs it gives it exactly one [`Done`] for each [`Job`], within a bounded time.
 
-use archive::{Archive, CutHash, CutOutcome, EncodedCut, Holdup, Mapped, State};
+use archive::{Archive, CutHash, CutOutcome, EncodedCut, Mapped, Note, State};
 use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BrokerId;
@@ -68,7 +68,7 @@ pub enum StoreJob {
         section_bytes: usize,
     },
     Repack(Box<Repack>),
-    ReadHoldup,
+    ReadNote,
 }
 
 #[derive(Debug)]
@@ -85,7 +85,7 @@ pub enum StoreDone {
     Reviewed(Reviewed),
     Mapped(Mapped),
     Repacked(Repacked),
-    Holdup(Option<Holdup>),
+    Note(Option<Note>),
 }
 
 /// Where the history stands.
@@ -130,7 +130,7 @@ async fn attempt(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError
         StoreJob::Review(order) => StoreDone::Reviewed(review::run(archive, &order).await?),
         StoreJob::Map { cuts, section_bytes } => StoreDone::Mapped(archive.map_cuts(cuts, section_bytes).await?),
         StoreJob::Repack(order) => StoreDone::Repacked(repack::run(archive, &order).await?),
-        StoreJob::ReadHoldup => StoreDone::Holdup(archive.holdup().await?),
+        StoreJob::ReadNote => StoreDone::Note(archive.last_note().await?),
         StoreJob::Write(cut) => write(archive, &cut).await?,
     })
 }

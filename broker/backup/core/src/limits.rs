@@ -97,9 +97,16 @@ pub const REPACK_SEAL_PERIODS: u64 = 3;
 pub const REPACK_PARTITIONS_MAX: usize = 1_024;
 /// A repack that the store has failed is tried so often in each `backup.seal.ms`. Every attempt reads its cuts again.
 pub const REPACK_ATTEMPTS: u64 = 4;
-/// Time before the archivist first reads what the last expiry has noted, and between two reads, ms. Erasure is a matter of days, but
+/// Time between two reads of what the last expiry has noted, and the age of a history at the first, ms. Erasure is a matter of days, but
 /// whoever has removed the cause waits for the finding to end.
-pub const HOLDUP_READ_MS: Millis = 10 * 60 * 1_000;
+pub const NOTE_READ_MS: Millis = 10 * 60 * 1_000;
+/// Such reads that fail for this long are reported, ms. A single one fails if an expiry replaces the note at that moment.
+pub const NOTE_TROUBLE_MS: Millis = 60 * 60 * 1_000;
+/// The window of a history until an expiry has noted one, ms: the two weeks of the examples.
+pub const ASSUMED_WINDOW_MS: Millis = 14 * 24 * 60 * 60 * 1_000;
+/// Cuts are reported once they have outlasted the window by this much, ms. One day passes between two expiries. The other is for the
+/// time that one takes, and for the hours by which its window begins early, at a full cut.
+pub const EXPIRY_SLACK_MS: Millis = 2 * 24 * 60 * 60 * 1_000;
 /// Rounds after which a seal that has failed is ordered again: half a minute by default.
 pub const SEAL_RETRY_ROUNDS: u64 = 6;
 

@@ -12,11 +12,12 @@ fn objects(store: &MemoryStore) -> Vec<(String, Bytes)> {
     store.names().into_iter().map(|name| (name.clone(), store.get(&name).unwrap())).collect()
 }
 
-/// The window has the cuts 21 to 24, and cut 7 is pinned.
+/// The window has the cuts 21 to 24, and cut 7 is pinned. It lacks the expiry's note, which is not copied.
 fn expired_story() -> Story {
     let story = Story::long(24);
     story.pin("early", 7, 0);
     assert_eq!(expire(&story.scribe.archive, 1000).unwrap().floor, 21);
+    story.scribe.store.remove(&story.scribe.archive.names().note(1));
     story
 }
 

@@ -215,8 +215,11 @@ fn what_stays_is_locked_and_what_is_locked_is_deleted_later() {
     story.pin("early", 7, 0);
     let (store, archive) = (story.scribe.store.clone(), story.scribe.archive.clone());
     let expiry = Expiry { keep_ms: KEEP_MS, is_dry_run: false, lock_until_ms: Some(45_000) };
-    assert_eq!(block_on(archive.expire(&expiry, &|_| {})).unwrap().locked, store.names().len() as u64);
-    assert!(store.names().iter().all(|name| matches!(block_on(archive.delete(name)), Err(ArchiveError::Refused(_)))));
+    let locked = block_on(archive.expire(&expiry, &|_| {})).unwrap().locked;
+    let mut names = store.names();
+    names.retain(|name| !name.contains("/notes/"));
+    assert_eq!(locked, names.len() as u64);
+    assert!(names.iter().all(|name| matches!(block_on(archive.delete(name)), Err(ArchiveError::Refused(_)))));
 
     story.go_on(10);
     let early = expire(&archive, KEEP_MS).unwrap();

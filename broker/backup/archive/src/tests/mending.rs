@@ -53,7 +53,9 @@ fn what_is_mended_stays_so_after_an_expiry_and_in_a_copy_and_expires_with_its_cu
         block_on(archive.unpin("early")).unwrap();
         expire(archive, 5_000).unwrap();
     }
-    assert_eq!(store.names(), story.names("/"));
+    let [mended, sound] = [store.names(), story.names("/")]
+        .map(|names| names.into_iter().filter(|name| !name.contains("/notes/")).collect::<Vec<_>>());
+    assert_eq!(mended, sound);
 }
 
 #[test]

@@ -6,7 +6,13 @@ use crate::limits::NOTE_CHARS_MAX;
 const KEEP_MS: u64 = 10_000;
 
 fn cause(archive: &Archive) -> Option<String> {
-    block_on(archive.holdup()).unwrap().map(|holdup| holdup.cause)
+    block_on(archive.last_note()).unwrap().and_then(|note| note.holdup)
+}
+
+/// The window, and how far expiries have got.
+fn progress(archive: &Archive) -> (u64, u64) {
+    let note = block_on(archive.last_note()).unwrap().unwrap();
+    (note.keep_ms, note.reached_ms)
 }
 
 /// Every expiry is held up until the pin `early` is removed.
@@ -22,6 +28,34 @@ fn held_up() -> Story {
 fn refuse(store: &MemoryStore, refused: Op, folder: &'static str) {
     let refusal = Fault::Before(StoreError::Refused("no right".to_owned()));
     store.set_faults(move |op, name| (op == refused && name.contains(folder)).then(|| refusal.clone()));
+}
+
+#[test]
+fn only_an_expiry_that_has_deleted_all_before_its_window_notes_that_it_has_got_there() {
+    let mut story = Story::long(28);
+    let archive = story.scribe.archive.clone();
+    expire(&archive, 10 * KEEP_MS).unwrap();
+    assert_eq!(progress(&archive), (10 * KEEP_MS, 0), "nothing is old enough");
+    let before_ms = expire(&archive, KEEP_MS).unwrap().floor * 1_000;
+    assert_eq!(progress(&archive), (KEEP_MS, before_ms));
+    story.go_on(12);
+    for way in ["killed", "failed", "refused", "held up"] {
+        let (store, archive) = story.fork();
+        match way {
+            "killed" => fail_after_changes(&store, 2),
+            "failed" => refuse(&store, Op::List, "/packs"),
+            "refused" => refuse(&store, Op::Delete, "/packs/"),
+            _ => story.names("/indexes/").iter().for_each(|name| flip(&store, name, |len| len - 1)),
+        }
+        assert_eq!(expire(&archive, KEEP_MS).ok().and_then(|expired| expired.reached_ms), None, "{way}");
+        store.set_faults(|_, _| None);
+        assert_eq!((block_on(archive.floor()), progress(&archive)), (Ok(29), (KEEP_MS, before_ms)), "{way}");
+        expire(&archive, 10 * KEEP_MS).unwrap();
+        assert_eq!(progress(&archive), (10 * KEEP_MS, before_ms), "{way}");
+    }
+    refuse(&story.scribe.store, Op::Delete, "/floors/");
+    expire(&archive, KEEP_MS).unwrap();
+    assert_eq!(progress(&archive), (KEEP_MS, 29_000), "a locked floor has no records");
 }
 
 #[test]
@@ -42,7 +76,7 @@ fn what_holds_up_an_expiry_is_noted_until_one_goes_well_and_a_dry_run_changes_no
     block_on(archive.unpin("early")).unwrap();
     dry_run();
     expire(archive, KEEP_MS).unwrap();
-    assert_eq!(story.names("/notes/"), [""; 0]);
+    assert_eq!((cause(archive), story.names("/notes/").len()), (None, 1));
 }
 
 #[test]
@@ -56,7 +90,7 @@ fn an_expiry_that_has_not_judged_the_window_ends_no_note() {
 }
 
 #[test]
-fn a_failure_is_noted_and_a_locked_note_is_overruled_once_and_deleted_later() {
+fn a_failure_is_noted_and_a_locked_note_is_overruled_and_deleted_later() {
     let story = Story::long(40);
     let (store, archive) = story.fork();
     let notes = || store.names().iter().filter(|name| name.contains("/notes/")).count();
@@ -65,26 +99,24 @@ fn a_failure_is_noted_and_a_locked_note_is_overruled_once_and_deleted_later() {
     assert_eq!(cause(&archive).unwrap(), "it has failed: no right");
 
     refuse(&store, Op::Delete, "/notes/");
-    for _ in 0..2 {
+    for count in 2..=3 {
         assert_eq!(expire(&archive, KEEP_MS).unwrap().warnings, [""; 0]);
-        assert_eq!((cause(&archive), notes()), (None, 2));
+        assert_eq!((cause(&archive), notes()), (None, count));
     }
     store.set_faults(|_, _| None);
     expire(&archive, KEEP_MS).unwrap();
-    assert_eq!(notes(), 0);
+    assert_eq!(notes(), 1);
 }
 
 #[test]
-fn an_expiry_that_cannot_write_a_note_warns_and_can_still_end_an_earlier_one() {
+fn an_expiry_that_cannot_write_a_note_warns_and_leaves_the_earlier_one() {
     let story = held_up();
     let (store, archive) = (&story.scribe.store, &story.scribe.archive);
     expire(archive, KEEP_MS).unwrap();
     refuse(store, Op::Create, "/notes/");
+    block_on(archive.unpin("early")).unwrap();
     assert!(expire(archive, KEEP_MS).unwrap().warnings.concat().contains("may not learn the outcome"));
     assert!(cause(archive).is_some());
-    block_on(archive.unpin("early")).unwrap();
-    assert_eq!(expire(archive, KEEP_MS).unwrap().warnings, [""; 0]);
-    assert_eq!(cause(archive), None);
 }
 
 #[test]
@@ -92,13 +124,20 @@ fn a_note_is_bounded_and_printable_and_neither_verified_nor_copied() {
     let (story, to) = (Story::long(4), MemoryStore::new());
     let (store, archive) = (&story.scribe.store, &story.scribe.archive);
     let name = archive.names().note(7);
-    store.put(&name, archive.wrap(&name, [9; 16], &[b"a\n\xff".as_slice(), &[b'b'; 2_000]].concat()));
+    let golden = b"\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\0\x03a\n\xff".as_slice();
+    store.put(&name, archive.wrap(&name, [9; 16], &golden[..15]));
+    assert!(block_on(archive.last_note()).unwrap_err().is_damage());
+    store.put(&name, archive.wrap(&name, [9; 16], &[golden, &[b'b'; 2_000]].concat()));
+    assert_eq!(progress(archive), (258, 3));
     assert_eq!(cause(archive).unwrap(), format!("a \u{fffd}{}", "b".repeat(NOTE_CHARS_MAX - 3)));
     block_on(archive.copier(to.clone()).catch_up(&|_| {})).unwrap();
     assert_eq!(to.get(&name), None);
 
     flip(store, &name, |len| len - 1);
-    assert_eq!((cause(archive), verify(archive, true)), (None, Vec::new()));
-    block_on(archive.note_holdup(Some(&"\u{10000}".repeat(5_000)))).unwrap();
+    assert!(block_on(archive.last_note()).unwrap_err().is_damage());
+    assert_eq!(verify(archive, true), []);
+    expire(archive, KEEP_MS).unwrap();
+    assert_eq!(progress(archive), (KEEP_MS, 0));
+    block_on(archive.write_note(0, 0, Some(&"\u{10000}".repeat(5_000)))).unwrap();
     assert_eq!(cause(archive).unwrap().chars().count(), NOTE_CHARS_MAX);
 }

@@ -202,7 +202,7 @@ impl Archivist {
     pub(super) fn erasure_problems(&self, now: Millis) -> Vec<BackupProblem> {
         let mut problems = self.stalled_expiry(now).map_or_else(|| self.work.late_erasure.clone(), |stall| vec![stall]);
         problems.extend(self.kept_batch_problem());
-        problems.extend(self.holdups.problem());
+        problems.extend(self.expiry_problem());
         problems
     }
 

@@ -368,7 +368,7 @@ impl Archivist {
         self.work.late_erasure = self.late_copies();
         self.send_keeps(now.mono);
         self.order_map(&cut, now);
-        self.read_holdup(now.mono);
+        self.read_note(now.mono);
         Ok(())
     }
 }

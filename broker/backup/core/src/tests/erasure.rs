@@ -11,13 +11,17 @@ use std::collections::BTreeMap;
 
 use super::world::{Running, SMALL, World, at};
 use crate::entry::Entry;
-use crate::limits::{ERASURE_SEAL_PERIODS, HOLDUP_READ_MS, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS};
+use crate::limits::{
+    ASSUMED_WINDOW_MS, ERASURE_SEAL_PERIODS, EXPIRY_SLACK_MS, NOTE_READ_MS, NOTE_TROUBLE_MS, REPACK_SEAL_PERIODS,
+    SEAL_TROUBLE_MS,
+};
 use crate::{ERASURE_LATE, Job, StoreJob, Tuning};
 
 const SEAL_MS: Millis = SEAL_TROUBLE_MS / 6;
 const REPACK_MS: Millis = REPACK_SEAL_PERIODS * SEAL_MS;
 const DEADLINE_MS: Millis = ERASURE_SEAL_PERIODS * SEAL_MS;
 const ROUND_MS: Millis = 60_000;
+const DAY_MS: Millis = 86_400_000;
 
 /// Partitions 0 and 2 have tails in the same packs, whose names it returns. The backup takes a cut a minute.
 fn unsealed() -> (World, Running, Vec<String>) {
@@ -65,6 +69,30 @@ fn expire(world: &mut World, running: &mut Running) -> Vec<String> {
     block_on(world.archive.expire(&Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None }, &|_| {}))
         .unwrap()
         .warnings
+}
+
+/// It has no records, so only expiry can be late.
+fn idle() -> (World, Running) {
+    let mut world = World::new(1, SMALL);
+    world.configure(ConfigResource::Cluster, "backup.interval.ms", &ROUND_MS.to_string());
+    world.configure(ConfigResource::Cluster, "backup.check.bytes.per.second", "0");
+    let running = world.appoint();
+    (world, running)
+}
+
+/// Skips this time, takes a few cuts, and returns the finding.
+fn late_after(world: &mut World, running: &mut Running, ms: Millis) -> Option<String> {
+    world.now.mono += ms;
+    world.now.wall = world.now.mono;
+    for _ in 0..4 {
+        world.store.set_time(world.now.wall);
+        world.run(running, ROUND_MS);
+    }
+    late(world, running)
+}
+
+fn has_expired(world: &World, keep_ms: Millis) -> bool {
+    block_on(world.archive.expire(&Expiry { keep_ms, is_dry_run: false, lock_until_ms: None }, &|_| {})).is_ok()
 }
 
 fn lose_cut_and_spare(world: &World, cut: u64) {
@@ -336,26 +364,73 @@ fn a_lost_index_of_a_deleted_topic_is_reported_in_the_words_of_expire_until_an_e
         if is_new {
             running = world.appoint();
         }
-        world.run(&mut running, HOLDUP_READ_MS + ROUND_MS);
+        world.run(&mut running, NOTE_READ_MS + ROUND_MS);
         let message = late(&world, &running).unwrap();
         assert!(warnings.iter().any(|warning| message.ends_with(warning.as_str())), "{message}, {warnings:?}");
     }
 
     lost.iter().zip(sound).for_each(|(name, bytes)| world.store.put(name, bytes));
     assert_eq!(expire(&mut world, &mut running), [""; 0]);
-    world.run(&mut running, HOLDUP_READ_MS + ROUND_MS);
+    world.run(&mut running, NOTE_READ_MS + ROUND_MS);
     assert_eq!(late(&world, &running), None);
 }
 
 #[test]
-fn notes_that_cannot_be_read_give_no_finding_and_delay_no_cut() {
-    let (mut world, mut running, _) = unsealed();
+fn an_expiry_that_is_killed_every_day_is_reported_by_every_archivist_until_one_finishes() {
+    let ((mut world, mut running), keep_ms) = (idle(), 3 * DAY_MS);
+    for day in 0..8 {
+        assert_eq!(late_after(&mut world, &mut running, DAY_MS), None, "day {day}");
+        assert!(has_expired(&world, keep_ms));
+    }
+    // It still writes its floor.
+    let silence = Fault::Before(StoreError::Unreachable("no answer".to_owned()));
+    world.store.set_faults(move |op, name| {
+        (op == Op::Delete || (op == Op::Create && name.contains("/notes/"))).then(|| silence.clone())
+    });
+    assert_eq!(late_after(&mut world, &mut running, DAY_MS), None);
+    for _ in 0..2 {
+        assert!(!has_expired(&world, keep_ms));
+        late_after(&mut world, &mut running, DAY_MS);
+    }
+    for _ in 0..2 {
+        let message = late(&world, &running).unwrap();
+        assert!(message.contains("have not expired") && message.ends_with("a window of 72 h"), "{message}");
+        running = world.appoint();
+    }
+
+    world.store.set_faults(|_, _| None);
+    assert!(has_expired(&world, keep_ms));
+    assert_eq!(late_after(&mut world, &mut running, NOTE_READ_MS), None);
+}
+
+#[test]
+fn a_backup_without_an_expiry_has_the_assumed_window_until_one_states_another() {
+    let (mut world, mut running) = idle();
+    assert_eq!(late_after(&mut world, &mut running, ASSUMED_WINDOW_MS + EXPIRY_SLACK_MS - DAY_MS), None);
+    assert!(late_after(&mut world, &mut running, DAY_MS).unwrap().contains("no expiry has left a note"));
+    world.image.cluster.metadata_version = 8;
+    running.archivist.set_image(world.image.clone());
+    assert_eq!(late(&world, &running), None, "the expiry of release 0.3 may be running");
+    world.image.cluster.metadata_version = METADATA_VERSION_MAX;
+
+    assert!(has_expired(&world, 30 * DAY_MS));
+    assert_eq!(late_after(&mut world, &mut running, 15 * DAY_MS), None);
+    assert!(late_after(&mut world, &mut running, DAY_MS).unwrap().ends_with("a window of 720 h"));
+}
+
+#[test]
+fn notes_that_cannot_be_read_delay_no_cut_and_are_reported_after_a_while() {
+    let (mut world, mut running) = idle();
     let refusal = Fault::Before(StoreError::Refused("no right".to_owned()));
     world.store.set_faults(move |_, name| name.contains("/notes").then(|| refusal.clone()));
-    let (cut, problems) = (world.newest_cut(), world.problems(&running));
-    world.run(&mut running, 3 * HOLDUP_READ_MS);
-    assert!(world.newest_cut() >= cut + 3 * HOLDUP_READ_MS / ROUND_MS);
-    assert_eq!(world.problems(&running), problems);
+    let cut = world.newest_cut();
+    world.run(&mut running, 3 * NOTE_READ_MS);
+    assert!(world.newest_cut() >= cut + 3 * NOTE_READ_MS / ROUND_MS);
+    assert_eq!(late(&world, &running), None);
+    assert!(late_after(&mut world, &mut running, NOTE_TROUBLE_MS).unwrap().ends_with("cannot be read: no right"));
+
+    world.store.set_faults(|_, _| None);
+    assert_eq!(late_after(&mut world, &mut running, NOTE_READ_MS), None);
 }
 
 #[test]
