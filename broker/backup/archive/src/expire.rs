@@ -56,8 +56,6 @@ pub struct Expired {
     pub refusal: Option<String>,
     /// The damage that keeps most of what has left the window.
     pub holdup: Option<String>,
-    /// It has not looked for damage, because it found no cut at which its window may begin.
-    pub is_unjudged: bool,
     /// The `elapsed_ms` of the window's first cut, if all is gone that neither the window nor a pin needs.
     pub reached_ms: Option<u64>,
     pub warnings: Vec<String>,
@@ -157,30 +155,25 @@ impl Archive {
         if expiry.is_dry_run {
             return outcome;
         }
-        let noted = self.note_outcome(expiry.keep_ms, &mut outcome).await;
+        let noted = self.note_outcome(expiry.keep_ms, &outcome).await;
         if let (Ok(expired), Err(error)) = (&mut outcome, noted) {
             expired.warnings.push(format!("the cluster may not learn the outcome of this expiry: {error}"));
         }
         outcome
     }
 
-    /// What this expiry has not found out stays as an earlier one has noted it. A damaged note says nothing.
-    async fn note_outcome(&self, keep_ms: u64, outcome: &mut Result<Expired>) -> Result<()> {
-        if let Some(reached_ms) = outcome.as_ref().ok().and_then(|expired| expired.reached_ms) {
-            return self.write_note(keep_ms, reached_ms, None).await;
-        }
-        let earlier = tolerate(self.last_note().await)?.ok().flatten().unwrap_or_default();
-        let holdup = match outcome {
-            // Before the first floor, nothing has left the window.
-            Ok(expired) if expired.is_unjudged && expired.floor > 1 && expired.holdup.is_none() => {
-                let why = "no cut is old enough to begin the window, so health goes on reporting what an earlier expiry has noted";
-                expired.warnings.extend(earlier.holdup.as_ref().map(|holdup| format!("{why}: {holdup}")));
-                earlier.holdup
-            }
-            Ok(expired) => expired.holdup.clone(),
-            Err(error) => Some(format!("{FAILED}{error}")),
+    /// An earlier holdup is not carried over: what it has kept lies after `reached_ms`, and is reported when it outlasts this window.
+    async fn note_outcome(&self, keep_ms: u64, outcome: &Result<Expired>) -> Result<()> {
+        let (reached_ms, holdup) = match outcome {
+            Ok(expired) => (expired.reached_ms, expired.holdup.clone()),
+            Err(error) => (None, Some(format!("{FAILED}{error}"))),
         };
-        self.write_note(keep_ms, earlier.reached_ms, holdup.as_deref()).await
+        let reached_ms = match reached_ms {
+            Some(reached_ms) => reached_ms,
+            // A damaged note says nothing.
+            None => tolerate(self.last_note().await)?.ok().flatten().map_or(0, |earlier| earlier.reached_ms),
+        };
+        self.write_note(keep_ms, reached_ms, holdup.as_deref()).await
     }
 
     async fn delete_unneeded(&self, expiry: &Expiry, progress: OnProgress<'_>) -> Result<Expired> {
@@ -217,8 +210,7 @@ impl Archive {
         let first = self.first_readable_cut(floor..=newest.number).await?;
         let (oldest, oldest_ms) = first.map(|stored| (label(&stored.cut), stored.cut.elapsed_ms)).unzip();
         let (holdup, warnings) = (needed.holdup.take(), std::mem::take(&mut needed.warnings));
-        let mut expired =
-            Expired { floor, oldest, holdup, is_unjudged: new_floor.is_none(), warnings, ..Expired::default() };
+        let mut expired = Expired { floor, oldest, holdup, warnings, ..Expired::default() };
         let kinds: Vec<Kind> = Kind::ESSENTIAL.into_iter().chain([Kind::Map]).collect();
         let passes = kinds.len() as u64;
         for (passes_done, kind) in (0..).zip(kinds) {

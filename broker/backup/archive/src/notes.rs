@@ -16,7 +16,7 @@ use bytes::Buf;
 pub(crate) const FAILED: &str = "it has failed: ";
 
 /// What the last expiry has left in the store.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
     /// Since 1970, by the store's clock.
     pub noted_ms: u64,

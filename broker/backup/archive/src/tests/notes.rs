@@ -80,12 +80,13 @@ fn what_holds_up_an_expiry_is_noted_until_one_goes_well_and_a_dry_run_changes_no
 }
 
 #[test]
-fn an_expiry_that_has_not_judged_the_window_ends_no_note() {
+fn a_window_that_keeps_every_cut_ends_a_holdup_but_is_no_progress() {
     let story = held_up();
     let archive = &story.scribe.archive;
     expire(archive, KEEP_MS).unwrap();
-    let warnings = expire(archive, 1_000 * KEEP_MS).unwrap().warnings;
-    assert!(warnings.concat().contains("health goes on reporting"), "{warnings:?}");
+    expire(archive, 1_000 * KEEP_MS).unwrap();
+    assert_eq!((cause(archive), progress(archive)), (None, (1_000 * KEEP_MS, 0)));
+    expire(archive, KEEP_MS).unwrap();
     assert!(cause(archive).is_some());
 }
 
