@@ -128,6 +128,13 @@ impl Archive {
         pinning.pin.map(|_| cut)
     }
 
+    /// Likewise, but a witness will do if the pin is damaged or lost.
+    pub async fn witnessed_cut(&self, name: &str) -> Result<Option<u64>> {
+        let Some(pinning) = self.find_pinning(name).await? else { return Ok(None) };
+        let cut = self.leading_cut(&pinning).await?;
+        self.replacement(&pinning).await?.map_or(Ok(cut), Err)
+    }
+
     /// The objects that say from which cuts an operator has removed this name.
     pub(crate) async fn releases(&self, pin: &str) -> Result<Vec<String>> {
         let names = self.list(&self.names().releases()).await?.objects.into_iter().map(|entry| entry.name);

@@ -38,6 +38,8 @@ pub enum Review {
     ListPins,
     /// Loads the first cut that it keeps.
     Load(Keeper),
+    /// While that fails: loads the cut that a pin's witness names, or a later cut of the window.
+    LoadRest(Keeper),
     /// Reads the cut `later`, which `cut` needs or is.
     Additions {
         keeper: Keeper,
@@ -111,7 +113,8 @@ impl Review {
     pub(crate) fn keeper(&self) -> Option<&Keeper> {
         match self {
             Self::Count { .. } | Self::Round { .. } | Self::ListPins => None,
-            Self::Load(keeper) | Self::Additions { keeper, .. } | Self::Check { keeper, .. } => Some(keeper),
+            Self::Load(keeper) | Self::LoadRest(keeper) => Some(keeper),
+            Self::Additions { keeper, .. } | Self::Check { keeper, .. } => Some(keeper),
         }
     }
 }
@@ -152,11 +155,18 @@ async fn examine(archive: &Archive, review: &Review) -> Result<Reviewed, Archive
         Review::Count { folder, before } => return count(archive, *folder, before).await,
         Review::Round { round, reads_records } => return suspects(archive, *round, *reads_records).await,
         Review::ListPins => return Ok(Reviewed::Pins(archive.pin_names().await?)),
-        Review::Load(keeper) => match first_kept(archive, keeper).await {
-            Ok(None) => return Ok(Reviewed::NotKept),
-            Ok(Some(cut)) => (keeper, cut, load(archive, keeper, cut).await),
-            Err(error) => return damaged(archive, error).await,
-        },
+        Review::Load(keeper) | Review::LoadRest(keeper) => {
+            let first = match review {
+                Review::Load(Keeper::Pin(name)) => archive.lasting_cut(name).await,
+                _ => first_kept(archive, keeper).await,
+            };
+            let may_skip = matches!(review, Review::LoadRest(Keeper::Window));
+            match first {
+                Ok(None) => return Ok(Reviewed::NotKept),
+                Ok(Some(cut)) => (keeper, cut, load(archive, keeper, cut, may_skip).await),
+                Err(error) => return damaged(archive, error).await,
+            }
+        }
         Review::Additions { keeper, cut, later } => {
             (keeper, *cut, judged(&Object::Cut(*later), archive.check_cut(*later).await.map(check::additions)))
         }
@@ -227,14 +237,24 @@ async fn damaged(archive: &Archive, error: ArchiveError) -> Result<Reviewed, Arc
 
 async fn first_kept(archive: &Archive, keeper: &Keeper) -> Result<Option<u64>, ArchiveError> {
     match keeper {
-        Keeper::Pin(name) => archive.lasting_cut(name).await,
+        Keeper::Pin(name) => archive.witnessed_cut(name).await,
         Keeper::Window => archive.floor().await.map(Some),
     }
 }
 
-async fn load(archive: &Archive, keeper: &Keeper, cut: u64) -> Result<Reviewed, ArchiveError> {
+/// With `may_skip`, it passes over cuts that damage has spoiled. Its steps double, since a lost catalog can spoil days of them.
+async fn load(archive: &Archive, keeper: &Keeper, mut cut: u64, may_skip: bool) -> Result<Reviewed, ArchiveError> {
     let Some(newest) = archive.newest_cut().await? else { return Ok(Reviewed::NotKept) };
-    let state = archive.load(cut).await?;
+    let mut step: u64 = 1;
+    let state = loop {
+        match archive.load(cut).await {
+            Err(error) if may_skip && error.is_damage() && cut < newest => {
+                cut = newest.min(cut.saturating_add(step));
+                step = step.saturating_mul(2);
+            }
+            outcome => break outcome?,
+        }
+    };
     let last = if *keeper == Keeper::Window { newest } else { archive.completed_by(&state, newest).await? };
     Ok(Reviewed::Loaded(Box::new(state), last))
 }

@@ -242,7 +242,10 @@ impl Reviews {
             self.completed_ms = self.began_ms.take();
         }
         if let Some(keeper) = self.keepers.pop_front() {
-            return Some(Review::Load(keeper));
+            // Its finding reports what keeps it from being loaded. That must not hide other damage while it can still be mended.
+            let load = Review::Load(keeper.clone());
+            let has_failed = self.findings.iter().any(|finding| finding.review == load);
+            return Some(if has_failed { Review::LoadRest(keeper) } else { load });
         }
         self.list_at.get_or_insert(now + REVIEW_PAUSE_MS);
         let is_urgent = self.doubts_pins && !self.mending.is_empty();

@@ -301,6 +301,51 @@ fn a_pin_that_the_store_has_lost_is_reported() {
     assert_eq!(world.problems(&running), [PIN]);
 }
 
+fn damaged_objects(world: &World) -> Vec<String> {
+    block_on(world.archive.verify(true, &|_| {})).unwrap().damage.into_iter().map(|one| one.object).collect()
+}
+
+#[test]
+fn the_cut_of_a_damaged_or_lost_pin_is_still_mended() {
+    for is_removed in [false, true] {
+        let (mut world, mut running) = pinned();
+        let cut = block_on(world.archive.lasting_cut("kept")).unwrap().unwrap();
+        for _ in 0..30 {
+            world.store.set_time(world.now.wall);
+            world.round(&mut running);
+        }
+        let expiry = Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None };
+        assert!(block_on(world.archive.expire(&expiry, &|_| {})).unwrap().floor > cut);
+        let [pin, index] = ["/pins/", "/index"].map(|kind| names(&world, kind).remove(0));
+        zero(&world, &index);
+        zero(&world, &pin);
+        if is_removed {
+            world.store.remove(&pin);
+        }
+        assert!(damaged_objects(&world).contains(&index));
+        world.run(&mut running, 4 * REVIEW_PAUSE_MS);
+        assert_eq!(world.problems(&running), [PIN]);
+        assert_eq!(damaged_objects(&world), [pin]);
+    }
+}
+
+#[test]
+fn a_window_whose_first_cut_is_lost_with_its_spare_is_still_mended() {
+    let (mut world, mut running) = backed_up();
+    world.run(&mut running, 2 * PATIENCE_MS);
+    let earlier = names(&world, "/pack").len();
+    world.produce(0, 40);
+    world.run(&mut running, CHECK_PAUSE_MS);
+    // The newest cut has its records sealed, so only a pass over the window reads it.
+    let pack = names(&world, "/pack").remove(earlier);
+    zero(&world, &pack);
+    assert!(damaged_objects(&world).contains(&pack));
+    names(&world, "/cuts/").iter().take(2).for_each(|name| world.store.remove(name));
+    world.run(&mut running, 4 * REVIEW_PAUSE_MS);
+    assert!(world.problems(&running).contains(&WINDOW.to_owned()));
+    assert!(!damaged_objects(&world).contains(&pack));
+}
+
 #[test]
 fn a_copy_names_the_prefixes_of_its_producer_ids() {
     let (mut world, mut running) = backed_up();
