@@ -3,6 +3,7 @@
 //! Never: damages what is stored. Invariant: every call ends within [`PATIENCE_MS`], although its write may come later.
 
 use super::cluster::Backed;
+use super::mending::cut_number;
 use super::tasks::Port;
 use super::variations::Variation;
 use crate::clock::wall;
@@ -186,6 +187,9 @@ impl Store for Remote {
             if run.bucket.damaged.get(&name) == Some(&None) {
                 run.bucket.damaged.remove(&name);
                 run.bucket.objects.remove(&name);
+                if let Some(number) = cut_number(&name) {
+                    run.laws.cuts.forget_if_newest(number);
+                }
             }
             let created = block_on(run.bucket.objects.create(&name, parts));
             run.created(who, &name, created.is_ok());

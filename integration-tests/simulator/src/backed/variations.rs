@@ -59,6 +59,8 @@ planted::listed! {
         LongDeletions,
         /// Restores tell the archivist of the damage that they meet, and some miss a pack until the faults end.
         ReportedDamage,
+        /// Lasting damage strikes objects of several kinds at once, among them maps, pins and the newest cut.
+        WideDamage,
     }
 }
 
@@ -86,6 +88,8 @@ pub(crate) fn add_variations(plan: &mut Plan) {
         // Mending doubles the length of a run, and a clone would repeat it.
         let has_time = !backup.starts_clone && is_drawn(seed, "mending");
         backup.variations.retain(|it| has_time || *it != Variation::LastingDamage);
+        let has_damage = backup.has(Variation::LastingDamage);
+        backup.variations.retain(|it| has_damage || *it != Variation::WideDamage);
         backup.is_encrypted |= backup.has(Variation::NewKey);
         backup.restores += u64::from(backup.has(Variation::Restores));
         if backup.has(Variation::MapsAndAnchors) {

@@ -89,6 +89,14 @@ impl Cuts {
         self.written.last().map(|(state, _)| state)
     }
 
+    /// The store has lost this cut, and is about to get another with its number. No cut has called the newest one complete.
+    pub(in crate::backed) fn forget_if_newest(&mut self, number: u64) {
+        if number == self.written.len() as u64 {
+            self.written.pop();
+            self.latest = None;
+        }
+    }
+
     pub(super) fn get(&self, number: u64) -> Option<&(State, Millis)> {
         self.written.get(usize::try_from(number.checked_sub(1)?).ok()?)
     }
@@ -305,7 +313,7 @@ impl BackupLaws {
         verdict
     }
 
-    /// Reads a backup in which the cluster has dealt with damage: all its cuts, or the newest complete one if records are lost.
+    /// Reads a backup in which the cluster has dealt with damage: all its cuts and pins, or the newest complete one if records are lost.
     pub(in crate::backed) fn judge_mended(
         &mut self,
         world: &World,
@@ -314,8 +322,10 @@ impl BackupLaws {
     ) -> Result<(), String> {
         let last = self.cuts.complete.last().copied().unwrap_or(0);
         let first = if has_loss { last } else { self.cuts.floor(&mended)? };
+        let pins = self.cuts.pins.keys().filter(|_| !has_loss).cloned().map(Moment::Pin);
+        let moments: Vec<Moment> = (first..=last).map(Moment::Cut).chain(pins).collect();
         let original = self.cuts.archive.replace(mended);
-        let verdict = (first..=last).try_for_each(|number| self.read(world, Moment::Cut(number)));
+        let verdict = moments.into_iter().try_for_each(|moment| self.read(world, moment));
         self.cuts.archive = original;
         verdict.map_err(|text| format!("{text}, after mending"))
     }
