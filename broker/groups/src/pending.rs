@@ -319,12 +319,14 @@ impl Group {
     }
 
     /// Lets a pending offset count, and discards those that were sent before it. Their markers may still come, and must not set the group back.
+    /// Its retention begins now, however long it was pending.
     fn commit_pending(&mut self, step: &mut Step<'_>, topic: &str, partition: i32, value: OffsetCommitValue) {
         let older = self.pending_for(value.topic_id, partition).filter(|(_, sent)| *sent < value.commit_timestamp);
         for of in older.map(|(of, _)| of.clone()).collect::<Vec<_>>() {
             self.write(step, Change::Pending(of, partition, None));
         }
-        self.place(step, topic, partition, value);
+        let commit_timestamp = value.commit_timestamp.max(step.now.latest);
+        self.place(step, topic, partition, OffsetCommitValue { commit_timestamp, ..value });
     }
 
     fn listed_as(&self, pending: &PendingOffsets) -> Vec<(Pending, BTreeMap<i32, OffsetCommitValue>)> {

@@ -451,6 +451,19 @@ fn an_offset_does_not_expire_under_a_transaction_that_aborts() {
 }
 
 #[test]
+fn the_retention_of_a_transactional_offset_begins_with_its_marker() {
+    let mut world = World::new();
+    world.transact(0, 5);
+    world.pass(8 * DAY_MS);
+    assert_eq!(world.end(marker(0, 1, true)), KafkaError::None);
+    world.fail_over();
+    world.pass(6 * DAY_MS);
+    assert_eq!(world.committed(0).committed_offset, 5);
+    world.pass(2 * DAY_MS);
+    assert_eq!(world.committed(0).committed_offset, -1);
+}
+
+#[test]
 fn an_idle_partition_keeps_its_offset_while_others_of_its_topic_are_committed() {
     let mut world = World::new();
     for partition in [0, 1] {
