@@ -17,6 +17,7 @@ mod disks;
 mod draw;
 mod drills;
 mod end;
+mod expiry;
 mod faults;
 mod features;
 mod follow;

@@ -158,6 +158,9 @@ planted::listed! {
         FormerProducerWrote,
         EndWithSharedEpochDelayed,
         AdditionDelayed,
+        TransactionalIdExpired,
+        /// A member found no offset where its group had one.
+        OffsetExpired,
         MemberCommittedInTransaction,
         FormerMemberRefusedInTransaction,
         CommittedAfterManyRecoveries,

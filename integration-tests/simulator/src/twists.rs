@@ -86,6 +86,8 @@ planted::listed! {
         LateAdditions,
         /// The cluster has three times as many brokers, and its first topic has 24 partitions.
         LargeCluster,
+        /// Transactional ids and offsets expire after a few seconds. Producers sleep longer, and groups are without members for a while.
+        ShortExpiry,
     }
 }
 

@@ -345,6 +345,7 @@ impl World {
             lends: self.plan.twists.contains(&Twist::PartitionsLent),
             checks_ends: self.plan.twists.contains(&Twist::EndsChecked),
             misdates: self.plan.twists.contains(&Twist::WrongTimestamps),
+            expiry: self.plan.expiry(),
         };
         let mut process = self.start_process(setup)?;
         let sound = !self.nodes[&id].tainted;
@@ -560,6 +561,7 @@ fn laws_of(plan: &Plan, timers: Timers) -> Laws {
     laws.is_linked = !plan.is_core();
     laws.lease_ms = timers.lease_ms;
     laws.transactions.are_on = plan.load.transactions > 0 || laws.is_linked;
+    laws.set_expiry(plan.expiry());
     if plan.twists.contains(&Twist::EveryFlushTried) {
         laws.try_all_power_cuts();
     }

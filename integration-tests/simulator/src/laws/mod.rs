@@ -14,12 +14,14 @@
 //! * `rule` and `sites`: the durability rule, and what survives the loss of a data centre
 //! * `troubles`: what must have gone wrong before a rule is degraded
 //! * `goals`: the survival goals, while health says "healthy"
+//! * `expiry`: when transactional ids, offsets and groups may be forgotten
 //! * `groups`, `transactions` and `tables`: consumer groups, transactions and compacted partitions
 
 mod alters;
 mod causes;
 mod commits;
 mod counted;
+mod expiry;
 mod foreign;
 mod goals;
 mod groups;

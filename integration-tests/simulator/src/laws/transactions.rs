@@ -5,6 +5,7 @@
 
 use super::history::History;
 use super::law::{Law, holds};
+use crate::expiry::Expiry;
 use crate::sometimes::Sometimes;
 use crate::tally::Tally;
 use crate::told::{Told, TransactionName, Who};
@@ -30,7 +31,8 @@ pub(crate) struct Consumer {
 /// What became of a transaction.
 #[derive(Debug, Default)]
 struct Fate {
-    is_commit_asked: bool,
+    /// When its producer first asked to commit it.
+    commit_asked_at: Option<Millis>,
     /// What a marker, an answer or an offset says.
     outcome: Option<bool>,
     /// Since when somebody outside of the cluster can know that it is committed.
@@ -82,6 +84,9 @@ struct Committed {
 pub(crate) struct Transactions {
     /// There are any in this run.
     pub(crate) are_on: bool,
+    pub(super) expiry: Option<Expiry>,
+    /// When each transactional id was last asked for an epoch or a commit that it then gave.
+    used_at: BTreeMap<usize, Millis>,
     /// Topics that are deleted now. What is known of them is kept, and has to hold again once they are restored.
     pub(super) deleted: BTreeSet<TopicId>,
     all: BTreeMap<TransactionName, Fate>,
@@ -157,6 +162,28 @@ impl Transactions {
         self.grants.push(to);
     }
 
+    /// A request of that time has changed a transactional id.
+    pub(crate) fn id_used(&mut self, id: usize, asked_at: Millis) {
+        let used_at = self.used_at.entry(id).or_default();
+        *used_at = asked_at.max(*used_at);
+    }
+
+    /// Checks that an id which is forgotten, and so fences nobody any more, was unused for long enough.
+    pub(super) fn judge_expiry(&self, now: Millis, id: usize) -> Result<(), String> {
+        let used_at = self.used_at.get(&id).copied().filter(|_| !self.coordinators_went_back && !self.are_excused);
+        let what = || format!("transactional id {id} expires, and was used at {used_at:?} ms");
+        holds(Law::ZombiesStayOut, used_at.is_none_or(|since| self.may_expire(since, now)), what)
+    }
+
+    fn may_expire(&self, since: Millis, now: Millis) -> bool {
+        self.expiry.is_some_and(|expiry| expiry.may_expire(since, now))
+    }
+
+    /// Whether the offsets that a transaction has committed for a group without members may be gone.
+    fn may_lack_offsets(&self, fate: &Fate, now: Millis) -> bool {
+        fate.commit_asked_at.is_some_and(|since| self.may_expire(since, now))
+    }
+
     /// Some partition has lost committed records.
     pub(super) fn records_lost(&mut self) {
         self.tenures_before_loss = self.grants.len() as u64;
@@ -183,7 +210,7 @@ impl Transactions {
         self.all.entry(name).or_default().second_topic = Some(topic);
     }
 
-    /// Checks that a group's second offset is a committed one, and has moved with the first unless its topic was deleted.
+    /// Checks that a group's second offset is a committed one, and has moved with the first unless its topic was deleted or it has expired.
     pub(crate) fn second_position(
         &mut self,
         now: Millis,
@@ -195,8 +222,9 @@ impl Transactions {
         let has_both = sender(first).is_some_and(|(_, fate)| fate.second_topic == Some(topic))
             && !self.once_deleted.contains(&topic);
         tally.saw_if(has_both, Sometimes::SecondOffsetCompared);
+        let has_expired = second < 0 && sender(first).is_some_and(|(_, fate)| self.may_lack_offsets(fate, now));
         let what = || format!("a group is at {first} in one topic and at {second} in {topic}");
-        holds(Law::TransactionsAreWhole, first == second || !has_both || self.are_excused, what)?;
+        holds(Law::TransactionsAreWhole, first == second || !has_both || has_expired || self.are_excused, what)?;
         sender(second)
             .map(|(name, _)| *name)
             .map_or(Ok(()), |name| self.decided(now, name, true, "its second offset counts"))
@@ -219,7 +247,8 @@ impl Transactions {
                 Ok(())
             }
             Told::TransactionEnds { transaction, commit } => {
-                self.all.entry(transaction).or_default().is_commit_asked |= commit;
+                let fate = self.all.entry(transaction).or_default();
+                fate.commit_asked_at = fate.commit_asked_at.or(commit.then_some(now));
                 Ok(())
             }
             Told::TransactionEnded { transaction, commit } => {
@@ -235,13 +264,17 @@ impl Transactions {
     fn decided(&mut self, now: Millis, name: TransactionName, commit: bool, by: &str) -> Result<(), String> {
         let fate = self.all.entry(name).or_default();
         let what = || format!("{name:?} ends with commit {commit}: {by}. Known before: {fate:?}");
-        let may = fate.outcome.is_none_or(|outcome| outcome == commit) && (fate.is_commit_asked || !commit);
+        let may = fate.outcome.is_none_or(|outcome| outcome == commit) && (fate.commit_asked_at.is_some() || !commit);
         holds(Law::TransactionsAreWhole, may || self.are_excused, what)?;
         fate.outcome = Some(commit);
         if commit {
             fate.committed_at.get_or_insert(now);
         }
-        let Some(input) = fate.input.filter(|_| commit && !self.are_excused) else { return Ok(()) };
+        let input = fate.input.filter(|_| commit && !self.are_excused);
+        if let Some(asked_at) = fate.commit_asked_at.filter(|_| commit) {
+            self.id_used(name.id, asked_at);
+        }
+        let Some(input) = input else { return Ok(()) };
         self.consumed.entry(input).or_default().insert(name);
         let rival = self.consumed[&input].iter().find(|other| **other != name && !self.may_repeat(**other, name));
         let what = || format!("{rival:?} and {name:?} have both consumed offset {} of group {}", input.1, input.0);
@@ -262,12 +295,13 @@ impl Transactions {
 
     /// Checks that a group's offset is that of a committed transaction, and not older than the last one known to be committed.
     fn position(&mut self, now: Millis, id: usize, offset: i64, asked_at: Millis) -> Result<(), String> {
-        let of_id = self.all.iter().filter(|(name, fate)| name.id == id && fate.has_offset);
-        let known = of_id.filter(|(_, fate)| fate.committed_at.is_some_and(|at| at < asked_at)).map(|(name, _)| name);
-        let newest = known.map(|name| name.number).max().unwrap_or_default();
+        let is_known = |fate: &Fate| fate.has_offset && fate.committed_at.is_some_and(|at| at < asked_at);
+        let known = self.all.iter().rfind(|(name, fate)| name.id == id && is_known(fate));
+        let has_expired = offset < 0 && known.is_some_and(|(_, fate)| self.may_lack_offsets(fate, now));
+        let newest = known.map_or(0, |(name, _)| name.number);
         let number = u64::try_from(offset).unwrap_or_default();
         let what = || format!("the group of id {id} is at {offset}, and transaction {newest} was committed before");
-        holds(Law::TransactionsAreWhole, number >= newest, what)?;
+        holds(Law::TransactionsAreWhole, number >= newest || has_expired, what)?;
         self.offset_counts(now, offset)
     }
 
@@ -295,7 +329,7 @@ impl Transactions {
     /// No aborted record is read, even in a partition that has lost records and markers.
     pub(super) fn judge_aborted(&self, who: Who, at: TopicPartition, records: &[(u64, u64)]) -> Result<(), String> {
         let mut fates = records.iter().filter_map(|(_, value)| self.all.get_key_value(self.by_value.get(value)?));
-        let aborted = fates.find(|(_, fate)| fate.outcome == Some(false) || !fate.is_commit_asked);
+        let aborted = fates.find(|(_, fate)| fate.outcome == Some(false) || fate.commit_asked_at.is_none());
         let what = || format!("{at}: broker {} served records of {aborted:?}", who.id);
         holds(Law::ReadersGetTheCommitted, aborted.is_none() || self.are_excused, what)
     }
@@ -552,6 +586,19 @@ mod tests {
         assert_eq!([run(1, -1, false), run(2, -1, true), run(3, 2, true)], [Ok(()), Ok(()), Ok(())]);
         assert!(run(4, 2, true).is_err_and(|error| error.contains("both consumed")));
         assert!(run(5, 1, false).is_err_and(|error| error.contains("its offset counts")));
+    }
+
+    #[test]
+    fn an_id_and_its_offset_may_expire_only_long_enough_after_the_last_commit() {
+        let expiry = Some(Expiry { after_ms: 3_000, drift: 0 });
+        let mut laws = Transactions { expiry, ..Transactions::default() };
+        let transaction = TransactionName { number: 1, id: 0, worker: 1 };
+        assert_eq!(laws.observe(0, &Told::TransactionOffset { transaction }), Ok(()));
+        assert_eq!(laws.observe(1_000, &Told::TransactionEnds { transaction, commit: true }), Ok(()));
+        assert_eq!(laws.observe(1_500, &Told::TransactionEnded { transaction, commit: true }), Ok(()));
+        for (now, is_due) in [(3_900, false), (4_000, true)] {
+            assert_eq!([laws.judge_expiry(now, 0).is_ok(), laws.position(now, 0, -1, now).is_ok()], [is_due; 2]);
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ use super::plan::GroupPlan;
 use super::process::partition_of_name;
 use super::sometimes::Sometimes;
 use super::told::{MemberName, Told};
+use super::twists::Twist;
 use super::wire::{Asks, Caller, CoordinatorAnswer, Event, Question, ToBroker};
 use super::world::World;
 use member::{Call, Member, Purpose};
@@ -42,6 +43,8 @@ pub(super) struct Members {
     generations: BTreeMap<usize, i32>,
     /// The leader epoch of each group's partition when a commit was last confirmed.
     committed_in: BTreeMap<usize, LeaderEpoch>,
+    /// Until when each group gets no new member.
+    absent_until: BTreeMap<usize, Millis>,
 }
 
 /// What a consumer hands to the producer that commits its offsets.
@@ -89,6 +92,13 @@ impl World {
         let pause = self.rng.between(400, 1_200);
         self.after(pause, Event::Groups);
         for (group, plan) in self.plan.groups.clone().iter().enumerate() {
+            if self.faults && self.members.absent_until.get(&group).is_some_and(|until| self.now < *until) {
+                continue;
+            }
+            if self.twists(Twist::ShortExpiry, 3) {
+                self.empty_group(group);
+                continue;
+            }
             let living: Vec<u64> = self.members.of(group).map(|(number, _)| number).collect();
             if (living.len() as u64) < plan.members && (living.is_empty() || self.rng.chance(50)) {
                 self.begin_member(group, plan);
@@ -98,6 +108,16 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// All members leave, for a time after which the group's offsets may or may not have expired.
+    fn empty_group(&mut self, group: usize) {
+        let until = self.now + self.rng.between(1_000, 14_000);
+        self.members.absent_until.insert(group, until);
+        for member in self.members.all.values_mut().filter(|member| member.group == group) {
+            member.is_leaving = true;
+        }
+        self.trace.note(self.now, None, format_args!("all members leave group {group} until {until} ms"));
     }
 
     fn begin_member(&mut self, group: usize, plan: &GroupPlan) {

@@ -6,6 +6,7 @@
 use super::Process;
 use super::markers::{MarkerJobs, OLD_PRODUCER};
 use super::serve::{Asker, Batch, value_of};
+use crate::expiry::Expiry;
 use crate::laws::Laws;
 use crate::members::SESSION_MS;
 use crate::sometimes::Sometimes;
@@ -24,11 +25,14 @@ use broker_replica::read::FetchQuery;
 use broker_requests::coordinators::partition_of;
 use bytes::Bytes;
 use kafka::error::KafkaError;
+use kafka::messages::TransactionLogKey;
+use kafka::records::read_key;
 use protocol::batch::{Limits, batches, records};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::TRANSACTIONS_TOPIC;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
@@ -84,6 +88,7 @@ pub(super) trait Coordinator: Decider {
 
     fn of(process: &mut Process) -> &mut Coordinators<Self>;
     fn settings(image: &MetadataImage) -> Self::Settings;
+    fn shorten_expiry(_: &mut Self::Settings, _: Expiry) {}
     fn jobs(epoch: LeaderEpoch) -> Self::Jobs;
     /// Begins a job. Returns what has come of it at once.
     fn begin_job(process: &mut Process, whose: Whose, job: Self::Job, now: Millis) -> Option<Self::Done>;
@@ -111,6 +116,11 @@ impl Coordinator for groups::Coordinator {
             consumer_session_timeout_ms: u64::from(SESSION_MS.unsigned_abs()),
             ..groups::Settings::default()
         }
+    }
+
+    fn shorten_expiry(settings: &mut groups::Settings, expiry: Expiry) {
+        settings.offsets_retention_ms = expiry.after_ms.cast_signed();
+        settings.retention_check_interval_ms = expiry.interval_ms();
     }
 
     fn jobs(_: LeaderEpoch) {}
@@ -142,6 +152,11 @@ impl Coordinator for transactions::Coordinator {
             lossy_at_ms: image.cluster.lossy_at_ms,
             ..Default::default()
         }
+    }
+
+    fn shorten_expiry(settings: &mut transactions::Settings, expiry: Expiry) {
+        settings.id_expiration_ms = expiry.after_ms.cast_signed();
+        settings.expiry_check_interval_ms = expiry.interval_ms();
     }
 
     fn jobs(epoch: LeaderEpoch) -> MarkerJobs {
@@ -178,6 +193,14 @@ impl Coordinator for transactions::Coordinator {
     }
 }
 
+fn settings_of<D: Coordinator>(image: &MetadataImage, expiry: Option<Expiry>) -> D::Settings {
+    let mut settings = D::settings(image);
+    if let Some(expiry) = expiry {
+        D::shorten_expiry(&mut settings, expiry);
+    }
+    settings
+}
+
 /// The partition of an internal topic that a name belongs to.
 pub(crate) fn partition_of_name(image: &MetadataImage, topic: &str, name: &str) -> Option<TopicPartition> {
     image.topics.by_name(topic).map(|topic| partition_of(topic, name))
@@ -208,8 +231,13 @@ impl Process {
         first..first + PRODUCER_IDS
     }
 
+    /// It has the bounds of the wall time only in runs in which something expires by them.
     pub(super) fn coordinators_time(&self, now: Millis) -> groups::Now {
-        groups::Now::exactly(self.setup.clock.shows(now), self.wall(now).ms)
+        let (mono, wall) = (self.setup.clock.shows(now), self.wall(now));
+        if self.setup.expiry.is_none() {
+            return groups::Now::exactly(mono, wall.ms);
+        }
+        groups::Now { mono, wall: wall.ms, earliest: wall.earliest, latest: wall.latest }
     }
 
     /// When a coordinator wants its next turn, on this node's clock.
@@ -238,7 +266,7 @@ impl Process {
         let begin = |at: TopicPartition, leadership: Leadership| {
             *begun += 1;
             let seed = setup.incarnation.as_u64_pair().0.wrapping_add(*begun << 32);
-            let config = Config { settings: D::settings(&image), log: LOG };
+            let config = Config { settings: settings_of::<D>(&image, setup.expiry), log: LOG };
             let core = Core::new(config, seed, time.mono + leadership.quiet_ms);
             let epoch = leads(&image, setup.id, at).unwrap_or_default();
             Hosted { number: *begun, core, jobs: D::jobs(epoch), has_news: true }
@@ -250,7 +278,7 @@ impl Process {
             open.retain(|_, number| numbers.contains(number));
         }
         for (_, _, hosted) in running.iter_mut() {
-            hosted.core.configure(D::settings(&image), time);
+            hosted.core.configure(settings_of::<D>(&image, setup.expiry), time);
         }
         let waiting = running.iter_mut().map(|(_, _, hosted)| hosted).filter(|hosted| hosted.core.wants_topics());
         waiting.for_each(|hosted| hosted.core.topics_changed(time));
@@ -332,6 +360,9 @@ impl Process {
                 Ok(())
             }
             Effect::Append(batch) => {
+                if D::TOPIC == TRANSACTIONS_TOPIC {
+                    self.show_expired_ids(whose, &batch, now, laws)?;
+                }
                 let is_first = self.core.partition(at).is_some_and(|partition| partition.log().end_offset() == 0);
                 // Only one coordinator may know a producer id, since all of them answer inquiries.
                 let is_home = partition_of_name(self.image(), D::TOPIC, OLD_PRODUCER) == Some(at);
@@ -368,6 +399,18 @@ impl Process {
                 Ok(())
             }
         }
+    }
+
+    /// Tells the laws of the tombstones in a batch of a transaction coordinator. Its replica refuses them if it has no grace time.
+    fn show_expired_ids(&self, whose: Whose, batch: &Bytes, now: Millis, laws: &mut Laws) -> Result<(), String> {
+        if self.setup.expiry.is_none() || !self.now(now).permits(Guard::Grace) {
+            return Ok(());
+        }
+        let stored = records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok);
+        let keys = stored.filter(|it| it.record.value.is_none()).filter_map(|it| it.record.key);
+        let keys = keys.filter_map(|key| read_key::<TransactionLogKey>(&key).ok());
+        let ids: Vec<usize> = keys.filter_map(|key| crate::workers::id_named(&key.transactional_id)).collect();
+        ids.into_iter().try_for_each(|id| laws.id_expired(now, whose.at, whose.epoch, id))
     }
 
     fn read_log<D: Coordinator>(&mut self, whose: Whose, load: Box<Load<D>>, now: Millis) {

@@ -86,7 +86,7 @@ impl Process {
     /// Coordinators ask for the markers that are due.
     pub(super) fn send_markers(&mut self, now: Millis) {
         let (image, who, mono) = (self.core.image().clone(), self.who(), self.setup.clock.shows(now));
-        let time = groups::Now::exactly(mono, self.wall(now).ms);
+        let time = self.coordinators_time(now);
         let Coordinators { running, .. } = transactions::Coordinator::of(self);
         let mut sent = Vec::new();
         for (at, _, hosted) in running.iter_mut() {
@@ -121,13 +121,13 @@ impl Process {
 
     /// A coordinator hears what became of a call.
     pub(super) fn markers_written(&mut self, answer: MarkersAnswer, now: Millis) {
-        let (mono, wall) = (self.setup.clock.shows(now), self.wall(now).ms);
+        let time = self.coordinators_time(now);
         let MarkersAnswer { to: _, at, coordinator, number, outcome } = answer;
         let Some(hosted) = self.hosted::<transactions::Coordinator>(at, coordinator) else { return };
         let Some((call, _)) = hosted.jobs.calls.remove(&number) else { return };
         let outcome = outcome.map_err(|code| ApiError::new(code, "no answer"));
-        for done in hosted.jobs.markers.answered(call, outcome, mono) {
-            hosted.core.done(done, groups::Now::exactly(mono, wall));
+        for done in hosted.jobs.markers.answered(call, outcome, time.mono) {
+            hosted.core.done(done, time);
         }
     }
 

@@ -20,6 +20,7 @@ use self::markers::MarkerWork;
 pub(super) use self::markers::OLD_PRODUCER;
 use super::buggify::Point;
 use super::clock::{Clock, wall as true_wall};
+use super::expiry::Expiry;
 use super::laws::{Law, Laws};
 use super::node::{ROOT, Remembered};
 use super::outbox::{Out, Outbox};
@@ -93,6 +94,7 @@ pub(super) struct Setup {
     pub(super) misdates: bool,
     /// The idempotent producer's batches are compared with the rules of their topics, and some lack keys.
     pub(super) breaks_rules: bool,
+    pub(super) expiry: Option<Expiry>,
 }
 
 /// Where the feed of this process comes from.

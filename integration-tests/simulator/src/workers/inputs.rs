@@ -55,6 +55,7 @@ impl World {
             self.members.sleep_until(served.member, self.now + pause);
         }
         let consumer = worker.serves.as_ref().map(|served| served.consumer).unwrap_or_default();
-        self.laws.transactions.consumes(self.now, worker.name, (group, offset), consumer)
+        let input = self.laws.input_after(self.now, group, offset);
+        self.laws.transactions.consumes(self.now, worker.name, (group, input), consumer)
     }
 }

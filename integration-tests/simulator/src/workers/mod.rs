@@ -70,6 +70,11 @@ fn name_of(id: usize) -> String {
     if id == 0 { OLD_PRODUCER.to_owned() } else { format!("tx{id}") }
 }
 
+/// The inverse of `name_of`.
+pub(super) fn id_named(name: &str) -> Option<usize> {
+    name.strip_prefix("tx")?.parse().ok()
+}
+
 fn closes_connection(heard: &Heard) -> bool {
     matches!(heard, Heard::Transactions(Ok(transactions::Response::End(it))) if it.error_code == OUTDATED_CONNECTION.code())
 }
@@ -125,6 +130,7 @@ impl World {
 
     fn disturb_worker(&mut self, id: usize, number: u64) {
         let (kind, pause) = (self.rng.below(4), self.rng.between(300, 7_000));
+        let pause = if self.twists(Twist::ShortExpiry, 40) { 2 * pause } else { pause };
         let what = match kind {
             0 => {
                 self.work.all.remove(&number);
@@ -295,7 +301,7 @@ impl World {
         let now = self.now;
         let Some(worker) = self.work.all.get_mut(&number) else { return Ok(()) };
         let Some(call) = worker.call.take_if(|open| open.number == call) else { return Ok(()) };
-        let (name, asked_at) = (worker.name, call.asked_at);
+        let (name, step, asked_at) = (worker.name, worker.step, call.asked_at);
         let mut answer = answer.map(|answer| *answer);
         if answer.as_ref().is_none_or(closes_connection) {
             worker.connections.retain(|to, _| Some(*to) != call.to);
@@ -311,6 +317,9 @@ impl World {
         let group = worker.serves.as_ref().map(|it| it.member.group);
         let news = worker.hear(answer, now, &mut self.rng);
         let (commit, has_ended) = (worker.commits, worker.has_ended);
+        if step == Step::Begin && worker.step == Step::Position {
+            self.laws.transactions.id_used(name.id, asked_at);
+        }
         self.release_member(number, news);
         match (news, second) {
             (News::OffsetTaken, Some((topic, _))) => self.laws.transactions.second_offset_taken(name, topic),
