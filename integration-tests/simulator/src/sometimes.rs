@@ -64,6 +64,7 @@ planted::listed! {
         BatchRefusedForKey,
         /// A retry was acknowledged that broke a rule of its topic by then.
         RetryRecognisedDespiteRule,
+        TransactionalRetryRecognisedDespiteRule,
         FlushedTogether,
         DamageFound,
         FrozenBrokerWoke,

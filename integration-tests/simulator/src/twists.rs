@@ -88,6 +88,8 @@ planted::listed! {
         LargeCluster,
         /// Transactional ids and offsets expire after a few seconds. Producers sleep longer, and groups are without members for a while.
         ShortExpiry,
+        /// Adds `RulesBroken`, and batches of transactions break those rules too.
+        TransactionsBreakRules,
     }
 }
 
@@ -122,6 +124,7 @@ impl Twist {
                 (plan.recovery_percent, plan.fault_pause_ms, plan.faults_until_ms) = (80, (3_000, 7_000), 120_000);
             }
             Self::HastyRecoveries => plan.recovery_percent = plan.recovery_percent.max(25),
+            Self::TransactionsBreakRules => _ = plan.twists.insert(Self::RulesBroken),
             Self::LargeCluster => enlarge(plan),
             Self::RulesBroken => plan.buggify |= Point::PipelinedBatches.bit(),
             Self::TwoRegions => {

@@ -74,6 +74,14 @@ pub(super) enum Ask {
         /// The answer, unless it is a retry of a stored batch.
         objection: ErrorCode,
     },
+    /// Append a batch of a transaction that may lack keys, and keeps the timestamps of its first attempt.
+    AppendUnderRules {
+        batch: InTransaction,
+        made_at: Millis,
+        patience: Millis,
+        /// The answer if it breaks a rule of the topic, unless it is a retry of a stored batch.
+        objection: Option<ErrorCode>,
+    },
 }
 
 /// A batch of a producer that has an id.

@@ -530,6 +530,14 @@ impl Transactions {
         }
     }
 
+    /// Whether a transaction may still commit, and its partition has no reason to forget its batches.
+    pub(crate) fn goes_on(&self, name: TransactionName, at: TopicPartition) -> bool {
+        self.holder(name.id) == Some(name.worker)
+            && self.all.get(&name).is_some_and(|fate| fate.outcome.is_none())
+            && self.are_judged_in(at)
+            && !self.once_deleted.contains(&at.topic)
+    }
+
     /// Whether transactions have to end in this partition, with their own outcomes.
     pub(crate) fn are_judged_in(&self, at: TopicPartition) -> bool {
         !self.are_excused && !self.unmarked.contains(&at)

@@ -196,6 +196,10 @@ impl Process {
                     Batch { objection: Some(objection), ..self.idempotent_batch(at, batch, Some(made_at), now) };
                 self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
             }
+            Ask::AppendUnderRules { batch, made_at, patience, objection } => {
+                let batch = Batch { objection, ..self.transactional_batch(at, batch, made_at) };
+                self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
+            }
             Ask::Confirm { producer, bumps_epoch } => {
                 let partition = self.core.partition(at).ok_or(ErrorCode::NotLeader);
                 let needed = partition.and_then(|it| it.replica().confirmation(producer, bumps_epoch, moment));
@@ -221,6 +225,15 @@ impl Process {
     ) -> Batch {
         let bytes = self.batch(at, &batch.values, Some((&batch, false)), made_at.unwrap_or(now));
         Batch { bytes, values: batch.values, transaction: None, is_by_id: made_at.is_some(), objection: None }
+    }
+
+    /// A batch of a transaction, with the records that [`Self::objection`] compares with the rules.
+    fn transactional_batch(&self, at: TopicPartition, batch: InTransaction, made_at: Millis) -> Batch {
+        let mut bytes = self.batch(at, &batch.values, Some((&batch, false)), made_at).to_vec();
+        set_transactional(&mut bytes, false);
+        let InTransaction { producer: (producer, epoch), confirmation, values, .. } = batch;
+        let transaction = Some(TransactionBatch::Records { producer, epoch, confirmation });
+        Batch { bytes: Bytes::from(bytes), values, transaction, is_by_id: false, objection: None }
     }
 
     /// Compares an idempotent producer's records with the rules of their topic, by this broker's image and clock.

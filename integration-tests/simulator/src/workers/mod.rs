@@ -6,6 +6,7 @@
 
 mod inputs;
 mod offsets;
+mod rules;
 pub(super) mod worker;
 
 pub(super) use inputs::add_input_groups;
@@ -50,6 +51,7 @@ pub(super) struct Workers {
     asked: BTreeMap<u64, u64>,
     /// The calls that concern a second offset, with its topic.
     second_topics: BTreeMap<u64, TopicId>,
+    rules: rules::Rules,
     /// How many transactions of each id were committed.
     pub(super) committed: BTreeMap<usize, u64>,
 }
@@ -212,7 +214,7 @@ impl World {
                     let told = Told::Asked { at, to: broker, acks: Acks::All, values: &batch.values };
                     self.laws.observe(self.now, &told)?;
                 }
-                ToBroker::Ask { op: call, at, ask }
+                ToBroker::Ask { op: call, at, ask: self.apply_rules(call, broker, at, ask) }
             }
             Says::Group(version, mut request) => {
                 if let groups::Request::CommitInTransaction(commit, _) = &request {
@@ -299,6 +301,9 @@ impl World {
     /// A producer hears an answer, or gives up waiting for it.
     pub(super) fn worker_hears(&mut self, number: u64, call: u64, answer: Option<Box<Heard>>) -> Result<(), String> {
         let now = self.now;
+        if let Some(name) = self.work.all.get(&number).map(|worker| worker.name) {
+            self.judge_objection(call, name, answer.as_deref())?;
+        }
         let Some(worker) = self.work.all.get_mut(&number) else { return Ok(()) };
         let Some(call) = worker.call.take_if(|open| open.number == call) else { return Ok(()) };
         let (name, step, asked_at) = (worker.name, worker.step, call.asked_at);
