@@ -23,6 +23,7 @@ use handle::Request;
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
+use protocol::metadata::backup::Tenure;
 use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::events::Event;
 use protocol::metadata::image::MetadataImage;
@@ -333,7 +334,10 @@ impl Decider {
         }
         let formed =
             ClusterFormed { cluster_id: self.cluster_id, incarnation: 1, metadata_version: METADATA_VERSION_MAX };
-        let facts = std::iter::once(Fact::ClusterFormed(formed)).chain(settings_of_new_cluster()).collect();
+        // Its id becomes the cluster's life, for which 0 means none.
+        let tenure = Tenure { id: transport::machine::random().max(1), after: image.batch_no };
+        let first = [Fact::ClusterFormed(formed), Fact::TenureBegan(tenure)];
+        let facts = first.into_iter().chain(settings_of_new_cluster()).collect();
         let batch = MetadataBatch { base: image.batch_no, facts };
         self.write(term, &batch).await.map_err(|(_, ended)| ended)?;
         let sessions = self.sessions.lock();

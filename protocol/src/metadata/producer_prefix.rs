@@ -6,6 +6,9 @@
 //!
 //! A leader cannot tell two running producers with one id apart, and an id can be held long before it occurs in any batch. So clusters
 //! compare the prefixes that they have had or heard of, and do not look at their logs.
+//!
+//! A cluster that is formed again with its old id goes through the same prefixes and broker epochs. So a prefix belongs to an id and a
+//! [`ClusterImage::life`].
 
 use super::batch::chain;
 use super::cluster::ClusterImage;
@@ -31,10 +34,21 @@ impl KnownPrefix {
         format!("{UNKNOWN_CLUSTER} {backed_up}")
     }
 
+    /// Whether both are of one cluster, and not only of two with the same id.
+    pub fn has_same_cluster(&self, other: &Self) -> bool {
+        self.cluster == other.cluster && self.life == other.life
+    }
+
     /// What a message about a clash has to add after the names of the two clusters.
     pub fn caveat(&self, other: &Self) -> &'static str {
         let is_unknown = [self, other].iter().any(|one| one.cluster.starts_with(UNKNOWN_CLUSTER));
-        if is_unknown { " (unless they are the same)" } else { "" }
+        if is_unknown {
+            " (unless they are the same)"
+        } else if self.cluster == other.cluster {
+            " (one was rebuilt with the id of the other)"
+        } else {
+            ""
+        }
     }
 }
 
@@ -93,17 +107,22 @@ impl ClusterImage {
     /// have met before.
     pub fn clash_with(&self, theirs: &[KnownPrefix]) -> Option<(KnownPrefix, KnownPrefix)> {
         let mut ours = self.other_prefixes();
-        ours.insert(self.own(self.producer_prefix()));
+        ours.insert(self.present_prefix());
         let clashes = |here: &KnownPrefix, there: &KnownPrefix| {
             here.prefix == there.prefix
-                && here.cluster != there.cluster
+                && !here.has_same_cluster(there)
                 && !(theirs.contains(here) && ours.contains(there))
         };
         ours.iter().find_map(|here| Some((here.clone(), theirs.iter().find(|there| clashes(here, there))?.clone())))
     }
 
+    /// [`Self::producer_prefix`], as other clusters remember it.
+    pub fn present_prefix(&self) -> KnownPrefix {
+        self.own(self.producer_prefix())
+    }
+
     fn own(&self, prefix: u16) -> KnownPrefix {
-        KnownPrefix { cluster: kafka_form(self.cluster_id), prefix }
+        KnownPrefix { cluster: kafka_form(self.cluster_id), prefix, life: self.life }
     }
 
     /// Those of `named` that this cluster has yet to remember, and has room for.
@@ -140,7 +159,13 @@ impl ClusterImage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::record::METADATA_VERSION_MAX;
+    use crate::ids::BatchNo;
+    use crate::limits::TENURES_KEPT;
+    use crate::metadata::backup::Tenure;
+    use crate::metadata::draft::Fold;
+    use crate::metadata::image::MetadataImage;
+    use crate::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX};
+    use crate::metadata::{recovery, snapshot};
     use uuid::Uuid;
 
     fn cluster(id: u128, metadata_version: u16) -> ClusterImage {
@@ -178,8 +203,9 @@ mod tests {
 
     #[test]
     fn a_prefix_is_learned_once_and_only_while_there_is_room() {
-        let named =
-            || [1, 1].into_iter().chain(1..=2_000).map(|prefix| KnownPrefix { cluster: "a".to_owned(), prefix });
+        let named = || {
+            [1, 1].into_iter().chain(1..=2_000).map(|prefix| KnownPrefix { cluster: "a".to_owned(), prefix, life: 0 })
+        };
         assert!(cluster(1, Feature::KnownPrefixes.since() - 1).prefixes_to_learn(named()).is_empty());
         let mut image = cluster(1, METADATA_VERSION_MAX);
         for new in image.prefixes_to_learn(named()) {
@@ -193,7 +219,7 @@ mod tests {
     fn a_cluster_does_not_move_to_a_prefix_that_it_knows_to_be_in_use() {
         let mut image = cluster(1, METADATA_VERSION_MAX);
         let taken = image.next_prefix().expect("there is a higher one");
-        image.known_prefixes.push(KnownPrefix { cluster: "a".to_owned(), prefix: taken });
+        image.known_prefixes.push(KnownPrefix { cluster: "a".to_owned(), prefix: taken, life: 0 });
         assert!(image.next_prefix() > Some(taken));
     }
 
@@ -204,6 +230,21 @@ mod tests {
         assert!(image.other_prefixes().is_empty());
         image.last_broker_epoch = BrokerEpoch(1 << EPOCH_BITS);
         assert_eq!(image.other_prefixes(), BTreeSet::from([first]));
+    }
+
+    #[test]
+    fn a_life_outlasts_its_tenure_a_recovery_and_a_snapshot_and_an_upgrade_gives_none() {
+        for (first_marked, life) in [(0, 7), (1, 0)] {
+            let (mut image, cluster_id) = (MetadataImage::default(), Uuid::from_u128(1));
+            let formed = ClusterFormed { cluster_id, incarnation: 1, metadata_version: METADATA_VERSION_MAX };
+            image.fold(&Fact::ClusterFormed(formed));
+            for after in (first_marked..).take(TENURES_KEPT + 1) {
+                image.fold(&Fact::TenureBegan(Tenure { id: 7 + after, after: BatchNo(after) }));
+            }
+            let recovered = recovery::begin_again(&image, recovery::next_incarnation(1, 5), 3);
+            let stored = snapshot::encode(&recovered).concat();
+            assert_eq!(snapshot::decode([&stored]).expect("it was just written").cluster.life, life);
+        }
     }
 
     #[test]

@@ -105,7 +105,7 @@ pub enum Fact {
     EventRecorded(Event),
     /// An operator has set a config of a linked topic, perhaps to the value that it had. The link now leaves it alone.
     ConfigChosen(ConfigChosen),
-    /// This is the first batch of an active controller.
+    /// This is the first batch of an active controller. In the first batch of all, it also gives the cluster its life.
     TenureBegan(Tenure),
     /// The archivist has written a cut with new records. It says so only now and then.
     BackupAnchored(Anchor),
@@ -545,6 +545,8 @@ pub struct KnownPrefix {
     /// Its id, as Kafka clients see it, or [`Self::unknown_cluster`].
     pub cluster: String,
     pub prefix: u16,
+    /// Its [`ClusterImage::life`](super::cluster::ClusterImage::life).
+    pub life: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

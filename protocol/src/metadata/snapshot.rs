@@ -6,8 +6,8 @@ mod restored;
 mod stream;
 
 pub use restored::{
-    AncestorsRestored, LosslessRestored, LossyRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan,
-    SnapshotEnded, records,
+    AncestorsRestored, LifeRestored, LosslessRestored, LossyRestored, PartitionsRestored, RecoveryRestored, Restored,
+    SnapshotBegan, SnapshotEnded, records,
 };
 pub use stream::{SnapshotDecoder, SnapshotError};
 

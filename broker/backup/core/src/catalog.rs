@@ -24,6 +24,7 @@ pub fn catalog(image: &MetadataImage, previous: &Catalog, last_cut: u64) -> Cata
         metadata_version: image.cluster.metadata_version.into(),
         producer_prefix: image.cluster.producer_prefix().into(),
         known_prefixes: image.cluster.other_prefixes().iter().map(Into::into).collect(),
+        life: image.cluster.life,
         topics: topics(image, previous, last_cut),
         configs: other_configs(image),
         acls: access.authorizer.acls.iter().map(|acl| Acl::from(&acl)).collect(),

@@ -21,6 +21,7 @@ use crate::effects::{Done, Effect, Now, Record, RequestId};
 use crate::exchange::Incoming;
 use crate::inspect;
 use crate::lane::Lane;
+use crate::prefixes;
 use crate::run::{Ends, Run, lost_creation, witness};
 use crate::store::Store;
 
@@ -203,7 +204,8 @@ impl Coordinator {
             self.step(link, |run, cx| run.called(cx, incoming));
             return Ok(());
         }
-        let has_lost_link = lost_creation::can_be_repeated(&self.image, &self.store, &incoming.theirs);
+        let has_lost_link = lost_creation::can_be_repeated(&self.image, &self.store, &incoming.theirs)
+            && !prefixes::knows_only_namesake(&self.image, &incoming.from);
         let may_create = if incoming.request.repeats_creation { has_lost_link } else { !self.store.was_deleted(link) };
         if incoming.request.is_new && !incoming.request.is_deleted && may_create {
             if incoming.request.repeats_creation {

@@ -26,6 +26,7 @@ pub fn identity(image: &MetadataImage) -> Identity {
         is_kafka: false,
         producer_prefix: image.cluster.producer_prefix().into(),
         known_prefixes: image.cluster.other_prefixes().iter().map(Into::into).collect(),
+        life: image.cluster.life,
     }
 }
 
@@ -350,7 +351,7 @@ mod tests {
         let (source, mut mirror) = (source(), Cluster::new(2));
         let prefix = source.image.cluster.producer_prefix();
         mirror.image.cluster.known_prefixes =
-            vec![KnownPrefix { cluster: KnownPrefix::unknown_cluster("east"), prefix }];
+            vec![KnownPrefix { cluster: KnownPrefix::unknown_cluster("east"), prefix, life: 0 }];
         let refusal =
             judge(&mirror.image, &request("new", false), &inspected(&source, "new")).expect_err("it may be another's");
         for text in ["an unknown one in the backup of east", "(unless they are the same)"] {
@@ -363,7 +364,7 @@ mod tests {
         use protocol::metadata::record::KnownPrefix;
         for full in [0, 1] {
             let mut clusters = [source(), Cluster::new(2)];
-            let known = (1..).map(|prefix| KnownPrefix { cluster: "far".to_owned(), prefix });
+            let known = (1..).map(|prefix| KnownPrefix { cluster: "far".to_owned(), prefix, life: 0 });
             clusters[full].image.cluster.known_prefixes = known.take(KNOWN_PREFIXES_MAX).collect();
             assert_eq!(gaps(&clusters[1], &inspected(&clusters[0], "new")), [("producer-ids".to_owned(), true)]);
         }

@@ -13,7 +13,11 @@ use protocol::rpc::pb::link::v1::Identity;
 
 /// The prefixes that the producers of a cluster may have.
 fn named_by(identity: &Identity) -> Vec<KnownPrefix> {
-    let own = wire::KnownPrefix { cluster_id: identity.cluster_id.clone(), prefix: identity.producer_prefix };
+    let own = wire::KnownPrefix {
+        cluster_id: identity.cluster_id.clone(),
+        prefix: identity.producer_prefix,
+        life: identity.life,
+    };
     let known = identity.known_prefixes.iter().take(KNOWN_PREFIXES_MAX);
     std::iter::once(&own).chain(known).filter_map(links::known_prefix).collect()
 }
@@ -23,6 +27,12 @@ pub(crate) fn clash(image: &MetadataImage, peer: &Identity) -> Option<(KnownPref
     image.cluster.clash_with(&named_by(peer))
 }
 
+/// Whether `peer` knows this cluster's id only as that of another cluster, with which it has then made its link.
+pub(crate) fn knows_only_namesake(image: &MetadataImage, peer: &Identity) -> bool {
+    let (own, named) = (image.cluster.present_prefix(), named_by(peer));
+    named.iter().any(|one| one.cluster == own.cluster) && !named.iter().any(|one| one.has_same_cluster(&own))
+}
+
 /// Whether one of the clusters knows so many prefixes that it may have ignored the one that clashes.
 pub(crate) fn may_be_incomplete(image: &MetadataImage, peer: &Identity) -> bool {
     image.cluster.other_prefixes().len().max(peer.known_prefixes.len()) >= KNOWN_PREFIXES_MAX
@@ -30,11 +40,13 @@ pub(crate) fn may_be_incomplete(image: &MetadataImage, peer: &Identity) -> bool 
 
 /// The command, without its link, by which this cluster remembers what `peer` names, and leaves a prefix that another one has had.
 pub(crate) fn command(image: &MetadataImage, peer: &Identity) -> Option<ChangeLinkRequest> {
-    let (me, named) = (crate::catalog::cluster_id(image), named_by(peer));
-    let own = image.cluster.producer_prefix();
-    let is_taken = named.iter().chain(&image.cluster.known_prefixes).any(|one| one.prefix == own && one.cluster != me);
+    let (own, named) = (image.cluster.present_prefix(), named_by(peer));
+    let is_taken = named
+        .iter()
+        .chain(&image.cluster.known_prefixes)
+        .any(|one| one.prefix == own.prefix && !one.has_same_cluster(&own));
     let prefixes: Vec<_> = image.cluster.prefixes_to_learn(named).iter().map(wire::KnownPrefix::from).collect();
-    let peer_prefix = if is_taken { u32::from(own) } else { 0 };
+    let peer_prefix = if is_taken { u32::from(own.prefix) } else { 0 };
     (is_taken || !prefixes.is_empty()).then(|| ChangeLinkRequest {
         peer_prefix,
         prefixes,
@@ -47,6 +59,7 @@ mod tests {
     use super::*;
     use crate::catalog::testing::Cluster;
     use crate::inspect;
+    use protocol::metadata::recovery::{begin_again, next_incarnation};
 
     /// Lets two clusters hear each other until neither has anything left to do.
     fn link(one: &mut Cluster, other: &mut Cluster) {
@@ -66,6 +79,38 @@ mod tests {
         other.image.cluster.chosen_prefix = Some(moved.image.cluster.producer_prefix());
         moved.image.cluster.chosen_prefix = moved.image.cluster.next_prefix();
         assert!(is_refused(&other, &moved) && is_refused(&moved, &other));
+    }
+
+    fn formed(number: u8, life: u64) -> Cluster {
+        let mut cluster = Cluster::new(number);
+        cluster.image.cluster.life = life;
+        cluster
+    }
+
+    #[test]
+    fn a_cluster_that_was_rebuilt_with_its_old_id_clashes_with_the_old_one_until_that_is_accepted() {
+        // The old one has no life if release 0.3 has formed it.
+        for old_life in [0, 1] {
+            let (mut old, mut peer, mut rebuilt) = (formed(1, old_life), formed(2, 2), formed(1, 3));
+            assert!(!is_refused(&rebuilt, &peer), "the peer has none of the old one's producers");
+            link(&mut old, &mut peer);
+            assert!(is_refused(&rebuilt, &peer) && is_refused(&peer, &rebuilt));
+            assert!(knows_only_namesake(&rebuilt.image, &inspect::identity(&peer.image)));
+            link(&mut rebuilt, &mut peer);
+            assert!(rebuilt.image.cluster.producer_prefix() > old.image.cluster.producer_prefix());
+            assert!(!is_refused(&rebuilt, &peer) && !is_refused(&peer, &rebuilt));
+            assert!(!knows_only_namesake(&rebuilt.image, &inspect::identity(&peer.image)));
+        }
+    }
+
+    #[test]
+    fn a_cluster_is_linked_again_after_a_recovery_that_has_lost_all_it_had_learned() {
+        let (mut one, mut peer) = (formed(1, 1), formed(2, 2));
+        let survivor = one.image.clone();
+        link(&mut one, &mut peer);
+        one.image = begin_again(&survivor, next_incarnation(1, 7), 3);
+        assert!(!is_refused(&one, &peer) && !is_refused(&peer, &one));
+        assert!(!knows_only_namesake(&one.image, &inspect::identity(&peer.image)));
     }
 
     #[test]

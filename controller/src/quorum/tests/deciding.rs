@@ -75,6 +75,20 @@ async fn standbys_refuse_with_a_hint_and_the_active_controller_answers_from_the_
 }
 
 #[tokio::test]
+async fn clusters_that_are_formed_with_one_id_have_different_lives() {
+    let formed = async || {
+        let cluster = Cluster::start(1).await;
+        let _decider = decider(&cluster, 1);
+        let quorum = cluster.node(1);
+        eventually("a cluster", async || quorum.committed().cluster.is_formed().then_some(())).await;
+        quorum.committed().cluster.clone()
+    };
+    let (old, rebuilt) = (formed().await, formed().await);
+    assert_eq!(old.cluster_id, rebuilt.cluster_id);
+    assert!(old.life > 0 && rebuilt.life > 0 && old.life != rebuilt.life, "{} and {}", old.life, rebuilt.life);
+}
+
+#[tokio::test]
 async fn a_cut_off_controller_never_claims_an_outcome_it_cannot_know() {
     let cluster = Cluster::start(3).await;
     let deciders = deciders(&cluster);

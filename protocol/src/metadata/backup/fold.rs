@@ -4,7 +4,7 @@
 //! open, or they are discarded. One fact does that, since facts for each topic might not fit a batch.
 
 use super::{Anchor, Backup, Restore, RestoreState, Tenure, Term};
-use crate::ids::{TopicId, TopicPartition};
+use crate::ids::{BatchNo, TopicId, TopicPartition};
 use crate::limits::{ANCHORS_KEPT, TENURES_KEPT, TERMS_KEPT};
 use crate::metadata::delta::Delta;
 use crate::metadata::image::MetadataImage;
@@ -34,6 +34,10 @@ impl MetadataImage {
 
     pub(in crate::metadata) fn fold_tenure(&mut self, tenure: Tenure, delta: &mut Delta) {
         let tenures = Arc::make_mut(&mut self.backup.tenures);
+        if tenures.is_empty() && tenure.after == BatchNo(0) {
+            self.cluster.life = tenure.id;
+            delta.cluster = true;
+        }
         if tenures.len() >= TENURES_KEPT {
             tenures.remove(0);
         }

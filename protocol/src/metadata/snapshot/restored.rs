@@ -93,6 +93,15 @@ pub enum Restored {
     PurgeRestored(PurgedTopic),
     /// A prefix of producer ids that the peer of a link, or a restored backup, has named.
     KnownPrefixRestored(KnownPrefix),
+    /// Only written for a cluster that was formed at `metadata.version` 9 or later.
+    LifeRestored(LifeRestored),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct LifeRestored {
+    /// See [`ClusterImage::life`].
+    pub life: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -214,7 +223,9 @@ fn of_cluster(cluster: &ClusterImage) -> impl Iterator<Item = Restored> {
     let lossy = cluster.lossy_at_ms.map(|at_ms| Restored::LossyRestored(LossyRestored { at_ms }));
     let ancestors = AncestorsRestored { incarnations: cluster.ancestors.clone() };
     let ancestors = (!cluster.ancestors.is_empty()).then_some(Restored::AncestorsRestored(ancestors));
+    let life = (cluster.life > 0).then_some(Restored::LifeRestored(LifeRestored { life: cluster.life }));
     let cluster = ClusterImage {
+        life: 0,
         former_voters: 0,
         lost_dcs: Vec::new(),
         lossless_since: None,
@@ -230,6 +241,7 @@ fn of_cluster(cluster: &ClusterImage) -> impl Iterator<Item = Restored> {
         .chain(lossless)
         .chain(lossy)
         .chain(ancestors)
+        .chain(life)
 }
 
 fn of_deleted_topics(image: &MetadataImage) -> impl Iterator<Item = Restored> {
@@ -305,6 +317,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
         Restored::LossRestored(f) => restore_loss(&mut image.cluster, f),
         Restored::LosslessRestored(f) => restore_lossless(&mut image.cluster, f.since),
         Restored::LossyRestored(f) => restore_lossy(&mut image.cluster, f.at_ms),
+        Restored::LifeRestored(f) => restore_life(&mut image.cluster, f.life),
         Restored::AncestorsRestored(f) => restore_ancestors(&mut image.cluster, f.incarnations),
         Restored::FollowsGoalRestored(f) => restore_follows_goal(image, f),
         Restored::ConfigRestored(f) => restore_config(image, &f),
@@ -415,6 +428,12 @@ fn restore_lossless(cluster: &mut ClusterImage, since: LeaderEpoch) -> Verdict {
 fn restore_lossy(cluster: &mut ClusterImage, at_ms: u64) -> Verdict {
     ensure(cluster.is_formed() && cluster.lossy_at_ms.is_none(), || format!("a recovery at {at_ms} ms"))?;
     cluster.lossy_at_ms = Some(at_ms);
+    Ok(())
+}
+
+fn restore_life(cluster: &mut ClusterImage, life: u64) -> Verdict {
+    ensure(cluster.is_formed() && cluster.life == 0 && life > 0, || format!("the life {life}"))?;
+    cluster.life = life;
     Ok(())
 }
 

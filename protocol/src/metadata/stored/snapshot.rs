@@ -23,8 +23,8 @@ use crate::metadata::features::Feature;
 use crate::metadata::links::SpentEpochsRestored;
 use crate::metadata::purged_topics::PurgedTopic;
 use crate::metadata::snapshot::{
-    AncestorsRestored, LosslessRestored, LossyRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan,
-    SnapshotEnded,
+    AncestorsRestored, LifeRestored, LosslessRestored, LossyRestored, PartitionsRestored, RecoveryRestored, Restored,
+    SnapshotBegan, SnapshotEnded,
 };
 use crate::metadata::survival::Protection;
 use crate::metadata::topics::{Partition, Topic, TopicState};
@@ -68,6 +68,7 @@ kinds! { pub Restored, values need feature_of_value;
     1033 LossyRestored [1: LossyRestoredV1, TransactionOutcomes];
     1034 PurgeRestored [1: PurgedTopicV1, PurgedTopics];
     1035 KnownPrefixRestored [1: KnownPrefixV1, KnownPrefixes];
+    1036 LifeRestored [1: LifeRestoredV1, Tenures];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -87,7 +88,7 @@ stored_structs! {
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 
     /// `RecoveryRestored` stores the number of former voters, `LossRestored` the lost data centres, `PrefixRestored` the prefix, and
-    /// `LosslessRestored`, `LossyRestored`, `KnownPrefixRestored` and `AncestorsRestored` the rest.
+    /// `LosslessRestored`, `LossyRestored`, `KnownPrefixRestored`, `LifeRestored` and `AncestorsRestored` the rest.
     struct ClusterV1 for ClusterImage {
         cluster_id: Uuid,
         incarnation: u64,
@@ -95,7 +96,7 @@ stored_structs! {
         last_broker_epoch: u64,
     } without {
         former_voters: 0, lost_dcs: Vec::new(), lossless_since: None, lossy_at_ms: None, chosen_prefix: None,
-        known_prefixes: Vec::new(), ancestors: Vec::new()
+        known_prefixes: Vec::new(), ancestors: Vec::new(), life: 0
     }
 
     struct RecoveryRestoredV1 for RecoveryRestored { former_voters: u16 }
@@ -103,6 +104,8 @@ stored_structs! {
     struct LosslessRestoredV1 for LosslessRestored { since: u32 }
 
     struct LossyRestoredV1 for LossyRestored { at_ms: u64 }
+
+    struct LifeRestoredV1 for LifeRestored { life: u64 }
 
     struct AncestorsRestoredV1 for AncestorsRestored { incarnations: Vec<u64> }
 

@@ -290,7 +290,7 @@ fn restored() -> Vec<Restored> {
     .chain([Restored::SpentEpochsRestored(SpentEpochsRestored { topic: topic(), count: 300 })])
     .chain([Restored::LossyRestored(LossyRestored { at_ms: 300 })])
     .chain([Restored::PurgeRestored(PurgedTopic { topic: topic(), created_ms: 300, elections: 7 })])
-    .chain([Restored::KnownPrefixRestored(links::known_prefix())])
+    .chain([Restored::KnownPrefixRestored(links::known_prefix()), Restored::LifeRestored(LifeRestored { life: 300 })])
     .collect()
 }
 
@@ -393,7 +393,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_035, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_036, .. })), "{error:?}");
 }
 
 #[test]

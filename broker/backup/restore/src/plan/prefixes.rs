@@ -26,10 +26,10 @@ pub(super) fn brought(found: &Found, goal: &Goal) -> Vec<KnownPrefix> {
         .iter()
         .copied()
         .filter(|prefix| *prefix != catalog.producer_prefix && listed.iter().all(|known| known.prefix != *prefix));
-    let backed_up = &found.archive.history().cluster_id;
-    let own = wire::KnownPrefix { cluster_id: backed_up.clone(), prefix: catalog.producer_prefix };
+    let (backed_up, life) = (&found.archive.history().cluster_id, catalog.life);
+    let own = wire::KnownPrefix { cluster_id: backed_up.clone(), prefix: catalog.producer_prefix, life };
     let unknown =
-        unlisted.map(|prefix| wire::KnownPrefix { cluster_id: KnownPrefix::unknown_cluster(backed_up), prefix });
+        unlisted.map(|prefix| wire::KnownPrefix { cluster_id: KnownPrefix::unknown_cluster(backed_up), prefix, life });
     std::iter::once(own).chain(unknown).chain(listed.iter().cloned()).filter_map(|one| known_prefix(&one)).collect()
 }
 
@@ -48,14 +48,17 @@ fn has_lived_through(draft: &Draft<'_>, found: &Found) -> bool {
 }
 
 pub(super) fn warn_of_clash(draft: &mut Draft<'_>, found: &Found, brought: &[KnownPrefix]) {
+    let mut brought = brought.to_vec();
     if has_same_id(draft, found) && !has_lived_through(draft, found) {
+        // The warning below covers these, also if neither cluster has a life.
+        brought.retain(|known| known.cluster != found.archive.history().cluster_id);
         draft.report.warn(
             "if this cluster was rebuilt with the id of the backed-up one, both may have given out the same producer ids, so records \
              can pass for retries and be lost; once the restore has begun, restart the producers that have started in this one, with \
              new transactional ids, before they use the restored topics",
         );
     }
-    let Some((ours, theirs)) = draft.image.cluster.clash_with(brought) else { return };
+    let Some((ours, theirs)) = draft.image.cluster.clash_with(&brought) else { return };
     draft.report.warn(&format!(
         "the clusters {} and {}{} may both have given out producer ids with prefix {}, so records can pass for retries and be lost; once \
          the restore has begun, restart the producers that have started in the first, with new transactional ids, before they use \

@@ -276,6 +276,18 @@ fn a_restore_warns_a_cluster_that_was_rebuilt_with_its_old_id_but_not_one_that_h
 }
 
 #[test]
+fn a_rebuilt_cluster_is_warned_once_and_remembers_which_life_it_has_restored() {
+    let mut world = World::new(3);
+    let prefix = world.image().cluster.producer_prefix();
+    (world.scribe.catalog.producer_prefix, world.scribe.catalog.life) = (prefix.into(), 5);
+    world.round();
+    give_history_this_clusters_id(&world);
+    let response = world.restore(&whole()).unwrap();
+    assert!(warns(&response, "was rebuilt") && !warns(&response, "with prefix"));
+    assert!(world.image().cluster.known_prefixes.iter().any(|known| (known.prefix, known.life) == (prefix, 5)));
+}
+
+#[test]
 fn a_cluster_that_was_rebuilt_with_its_old_id_avoids_the_producer_ids_of_the_backup() {
     let mut last = World::new(3).image().cluster.producer_prefix();
     for _ in 0..4 {
@@ -346,7 +358,7 @@ fn a_cluster_avoids_the_producer_ids_that_the_backed_up_one_had_from_others() {
 fn a_restored_cluster_knows_the_prefixes_of_the_backed_up_one_and_of_its_peers_and_batches() {
     let mut world = World::new(3);
     world.scribe.catalog.producer_prefix = 7;
-    world.scribe.catalog.known_prefixes = vec![KnownPrefix { cluster_id: "peer".to_owned(), prefix: 8 }];
+    world.scribe.catalog.known_prefixes = vec![KnownPrefix { cluster_id: "peer".to_owned(), prefix: 8, life: 0 }];
     world.scribe.row(partition(1, 1)).copy.as_mut().unwrap().producer_prefixes = vec![0, 7, 8, 9];
     world.round();
     assert!(!warns(&world.restore(&whole()).unwrap(), "producer ids"));
@@ -369,7 +381,8 @@ fn a_restore_of_a_mirrors_backup_into_its_owner_does_not_blame_the_mirror_for_th
 fn a_restore_warns_if_this_cluster_has_given_out_producer_ids_that_the_backup_may_have() {
     let mut world = World::new(3);
     let prefix = world.image().cluster.producer_prefix();
-    world.scribe.catalog.known_prefixes = vec![KnownPrefix { cluster_id: "peer".to_owned(), prefix: prefix.into() }];
+    world.scribe.catalog.known_prefixes =
+        vec![KnownPrefix { cluster_id: "peer".to_owned(), prefix: prefix.into(), life: 0 }];
     world.round();
     assert!(warns(&world.restore(&whole()).unwrap(), &format!("producer ids with prefix {prefix}")));
     assert!(world.image().cluster.producer_prefix() > prefix);
