@@ -15,7 +15,7 @@ use super::cluster::ClusterImage;
 use super::features::Feature;
 use super::legality::{Verdict, ensure};
 use super::record::KnownPrefix;
-use crate::cluster_id::kafka_form;
+use crate::cluster_id::{kafka_form, parse};
 use crate::ids::BrokerEpoch;
 use crate::limits::{DERIVED_PREFIX_MAX, KNOWN_PREFIXES_MAX, PREFIX_STEP_MAX, PRODUCER_PREFIX_MAX};
 use std::collections::BTreeSet;
@@ -37,6 +37,14 @@ impl KnownPrefix {
     /// Whether both are of one cluster, and not only of two with the same id.
     pub fn has_same_cluster(&self, other: &Self) -> bool {
         self.cluster == other.cluster && self.life == other.life
+    }
+
+    /// Every prefix that the cluster may have had before this one. The first follows from its id, and they only rise.
+    pub fn earlier_ones(&self) -> impl Iterator<Item = Self> {
+        let first = parse(&self.cluster).map_or(self.prefix, |cluster_id| {
+            ClusterImage { cluster_id, ..ClusterImage::default() }.derived(0, DERIVED_PREFIX_MAX)
+        });
+        (first..self.prefix).map(move |prefix| Self { prefix, ..self.clone() })
     }
 
     /// What a message about a clash has to add after the names of the two clusters.

@@ -5,8 +5,8 @@ use super::pb::admin::v1 as wire;
 use crate::error::{ApiError, ErrorCode};
 use crate::ids::LinkId;
 use crate::limits::{
-    LINK_LAG_MS_MAX, LINK_LAG_MS_MIN, LINK_NAME_BYTES_MAX, LINK_PATTERN_BYTES_MAX, LINK_PATTERNS_MAX,
-    LINK_WIDER_ACLS_MAX, PEER_CLUSTER_BYTES_MAX, PRODUCER_PREFIX_MAX,
+    KNOWN_PREFIXES_MAX, LINK_LAG_MS_MAX, LINK_LAG_MS_MIN, LINK_NAME_BYTES_MAX, LINK_PATTERN_BYTES_MAX,
+    LINK_PATTERNS_MAX, LINK_WIDER_ACLS_MAX, PEER_CLUSTER_BYTES_MAX, PRODUCER_PREFIX_MAX,
 };
 use crate::metadata::links::{
     AwaitedCoordinators, Link, LinkAccess, LinkState, Patterns, PeerKind, Terms, WiderRights,
@@ -26,6 +26,14 @@ pub fn known_prefix(named: &wire::KnownPrefix) -> Option<KnownPrefix> {
     let prefix = u16::try_from(named.prefix).ok().filter(|prefix| (1..=PRODUCER_PREFIX_MAX).contains(prefix))?;
     let is_cluster = (1..=PEER_CLUSTER_BYTES_MAX).contains(&named.cluster_id.len());
     is_cluster.then(|| KnownPrefix { cluster: named.cluster_id.clone(), prefix, life: named.life })
+}
+
+/// The prefixes that the producers of a peer or a backed-up cluster may have. Release 0.3 names no `others`, even if it has left some.
+pub fn named_prefixes(present: &wire::KnownPrefix, others: &[wire::KnownPrefix]) -> Vec<KnownPrefix> {
+    let present = known_prefix(present);
+    let unnamed = present.iter().filter(|_| others.is_empty()).flat_map(KnownPrefix::earlier_ones);
+    let rest = unnamed.chain(others.iter().filter_map(known_prefix)).take(KNOWN_PREFIXES_MAX);
+    present.iter().cloned().chain(rest).collect()
 }
 
 impl From<&Terms> for wire::LinkTerms {

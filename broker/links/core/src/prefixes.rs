@@ -18,8 +18,7 @@ fn named_by(identity: &Identity) -> Vec<KnownPrefix> {
         prefix: identity.producer_prefix,
         life: identity.life,
     };
-    let known = identity.known_prefixes.iter().take(KNOWN_PREFIXES_MAX);
-    std::iter::once(&own).chain(known).filter_map(links::known_prefix).collect()
+    links::named_prefixes(&own, &identity.known_prefixes)
 }
 
 /// Two clusters with one prefix, whose producers a link to `peer` would bring together.
@@ -79,6 +78,8 @@ mod tests {
         other.image.cluster.chosen_prefix = Some(moved.image.cluster.producer_prefix());
         moved.image.cluster.chosen_prefix = moved.image.cluster.next_prefix();
         assert!(is_refused(&other, &moved) && is_refused(&moved, &other));
+        let unlisted = Identity { known_prefixes: Vec::new(), ..inspect::identity(&moved.image) };
+        assert!(clash(&other.image, &unlisted).is_some(), "although release 0.3 does not name it");
     }
 
     fn formed(number: u8, life: u64) -> Cluster {

@@ -6,7 +6,7 @@ use protocol::cluster_id::kafka_form;
 use protocol::limits::KNOWN_PREFIXES_MAX;
 use protocol::metadata::record::KnownPrefix;
 use protocol::rpc::convert;
-use protocol::rpc::links::known_prefix;
+use protocol::rpc::links::{known_prefix, named_prefixes};
 use protocol::rpc::pb::admin::v1 as wire;
 
 use super::choice::Found;
@@ -30,7 +30,7 @@ pub(super) fn brought(found: &Found, goal: &Goal) -> Vec<KnownPrefix> {
     let own = wire::KnownPrefix { cluster_id: backed_up.clone(), prefix: catalog.producer_prefix, life };
     let unknown =
         unlisted.map(|prefix| wire::KnownPrefix { cluster_id: KnownPrefix::unknown_cluster(backed_up), prefix, life });
-    std::iter::once(own).chain(unknown).chain(listed.iter().cloned()).filter_map(|one| known_prefix(&one)).collect()
+    named_prefixes(&own, listed).into_iter().chain(unknown.filter_map(|one| known_prefix(&one))).collect()
 }
 
 /// Whether another history than the present one was written under this cluster's id.
