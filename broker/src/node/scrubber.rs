@@ -269,7 +269,7 @@ impl Scrubber {
             return Outcome::Outdated;
         }
         let found = self.find_patch(at, flaw).await;
-        // Once the page cache has the patch, only this list tells the next process that the disk may lack it.
+        // If the disk refuses the patch and the broker stops, the next process need not wait for its scrubber to get here.
         let is_news = self.known.note_unmended(at, damage);
         self.save();
         let written = match found {

@@ -13,7 +13,6 @@ use protocol::batch::{self, Header, Limits, Origin};
 use super::Log;
 use super::shared::SharedLogState;
 use crate::error::{Damage, LogError};
-use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::segment::{ChainPoint, Identity, chain_next, finalized_page, segment_path};
 use crate::storage::StorageFile;
 
@@ -78,15 +77,6 @@ impl Flaw {
         Some((from.offset..to.offset, (to.position - from.position) as usize))
     }
 
-    /// Whether a patch for it would cover this byte of its segment, or there can be no patch.
-    pub(super) fn covers(&self, position: u64) -> bool {
-        match self.place {
-            Place::Header => position < SEGMENT_HEADER_BYTES,
-            Place::Batches { from, to } => (from.position..to.position).contains(&position),
-            Place::Unknown => true,
-        }
-    }
-
     /// None unless these are the batches that were there. A header needs none.
     pub fn patch(&self, mut batches: Vec<u8>) -> Option<Patch> {
         let starts = match self.place {
@@ -105,14 +95,9 @@ impl WrittenPatch {
         !self.is_finalized
     }
 
-    /// Waits for the disk. If that refuses the patch of a finalized segment, reads find the damage again.
+    /// Waits for the disk. If that refuses the patch, readers may still get it from the page cache, but scrubs find the damage again.
     pub fn sync(self) -> Result<(), LogError> {
-        let synced = self.file.sync();
-        // Elsewhere the next start needs the cache, to write the unsynced appends again.
-        if synced.is_err() && self.is_finalized {
-            self.file.drop_cache().map_err(LogError::read(&self.path))?;
-        }
-        synced.map_err(LogError::io("sync", &self.path))
+        self.file.sync().map_err(LogError::io("sync", &self.path))
     }
 }
 

@@ -3,9 +3,9 @@
 //! The index has the chain hash at each of its entries, so every *stretch* between two of them is checked by itself. A scrub may run
 //! after its segment was truncated, replaced or deleted. What it finds counts only if [`Log::has`] says so afterwards.
 //!
-//! Only the disk can show that known damage is gone. The page cache goes on serving a patch whose sync or write-back has failed, also
-//! to the next process.
+//! It reads headers and batches from the disk. The page cache would hide a bad sector, and damage under a patch whose write-back has failed.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
@@ -16,7 +16,7 @@ use super::shared::SharedLogState;
 use crate::error::{Damage, LogError};
 use crate::limits::{SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
 use crate::segment::{ChainPoint, EndMark, Identity, SegmentIndex, identity_of, marks_of, segment_base, segment_path};
-use crate::storage::{Storage, StorageFile, if_exists, read_up_to};
+use crate::storage::{Storage, StorageFile, if_exists};
 
 /// The check of one segment. `Send`; run its steps on a thread that may wait.
 #[derive(Debug)]
@@ -38,8 +38,8 @@ pub struct Scrub {
     position: u64,
     /// It does not [go back](Self::resume) to a flaw before this byte.
     resumes_from: u64,
-    /// A byte that was found damaged, until the segment has been dropped from the page cache.
-    suspect: Option<u64>,
+    /// Damage was found here before, perhaps by a reader.
+    is_second_look: bool,
 }
 
 /// The result of one step.
@@ -59,12 +59,12 @@ impl Log {
 
     /// Begins where damage was found. None if that is not in a segment which the log still has.
     ///
-    /// The first step that does not find it there syncs the segment, drops it from the page cache, and reads again.
+    /// Its steps also check the page cache, which may be all that is damaged. One that finds nothing syncs the segment.
     pub fn scrub_around(&self, damage: &Damage) -> Option<Scrub> {
         let base = segment_base(damage.file.file_name()?.to_str()?, "log")?;
         // A wrong chain hash is reported at the end of its stretch.
         let scrub = self.scrub_segment(base, damage.position.saturating_sub(1))?;
-        Some(Scrub { suspect: Some(damage.position), ..scrub })
+        Some(Scrub { is_second_look: true, ..scrub })
     }
 
     fn scrub_segment(&self, base: u64, position: u64) -> Option<Scrub> {
@@ -91,7 +91,7 @@ impl Log {
             checks_header: is_finalized && position < SEGMENT_HEADER_BYTES,
             position,
             resumes_from: 0,
-            suspect: None,
+            is_second_look: false,
         })
     }
 }
@@ -121,7 +121,7 @@ impl Scrub {
         let place = outdated.damage.position;
         match fresh {
             Some(fresh) if place >= self.resumes_from => {
-                *self = Self { resumes_from: place + 1, suspect: None, ..fresh }
+                *self = Self { resumes_from: place + 1, is_second_look: false, ..fresh }
             }
             Some(_) => {}
             None => self.position = self.mark.end,
@@ -131,27 +131,23 @@ impl Scrub {
     /// Checks about a megabyte, up to the end of the first damage in it. Errors: a file cannot be opened now, and
     /// [fatal](LogError::is_fatal) ones after [`Log::scrub_around`].
     pub fn step(&mut self) -> Result<Scrubbed, LogError> {
-        let before = (self.position, self.checks_header);
-        let cached = self.read_next()?;
-        if self.suspect.is_none_or(|position| cached.flaw.as_ref().is_some_and(|flaw| flaw.covers(position))) {
-            return Ok(cached);
+        let scrubbed = self.read_next()?;
+        if self.is_second_look && scrubbed.flaw.is_none() {
+            // A killed process may have left a patch that a power failure would undo.
+            let path = segment_path(&self.dir, self.identity.base);
+            if let Some(file) = if_exists(self.storage.open(&path)).map_err(LogError::read(&path))? {
+                file.sync().map_err(LogError::io("sync", &path))?;
+            }
         }
-        (self.position, self.checks_header) = before;
-        self.drop_cache()?;
-        self.suspect = None;
-        self.read_next()
+        Ok(scrubbed)
     }
 
-    /// Syncs first, because a patch that nobody has synced would stay in the cache, and its write-back can still fail.
-    fn drop_cache(&self) -> Result<(), LogError> {
-        let path = segment_path(&self.dir, self.identity.base);
-        let Some(file) = if_exists(self.storage.open(&path)).map_err(LogError::read(&path))? else { return Ok(()) };
-        file.sync().map_err(LogError::io("sync", &path))?;
-        // If a flush has failed, the next start needs the cache to write those batches again.
-        if let Some(log) = self.log.upgrade() {
-            log.check()?;
+    fn read(&self, file: &dyn StorageFile, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        let bytes = file.read_from_disk(position, len)?;
+        if self.is_second_look && file.read_new(position, len)? != bytes {
+            return Err(io::Error::other("the page cache and the disk have different bytes"));
         }
-        file.drop_cache().map_err(LogError::read(&path))
+        Ok(bytes)
     }
 
     fn read_next(&mut self) -> Result<Scrubbed, LogError> {
@@ -190,7 +186,7 @@ impl Scrub {
 
     fn has_sound_header(&self, file: &dyn StorageFile) -> bool {
         let is_sound = || {
-            let page = read_up_to(file, 0, SEGMENT_HEADER_BYTES as usize).unwrap_or_default();
+            let page = self.read(file, 0, SEGMENT_HEADER_BYTES as usize).unwrap_or_default();
             let is_final = |(_, mark): &(u64, EndMark)| mark.finalized && mark.chain == self.mark.chain;
             page.len() == SEGMENT_HEADER_BYTES as usize
                 && identity_of(&page).is_ok_and(|identity| identity == self.identity)
@@ -229,7 +225,7 @@ impl Scrub {
     }
 
     fn check(&self, file: &dyn StorageFile, from: ChainPoint, to: ChainPoint) -> Result<(), Damage> {
-        let read = read_up_to(file, from.position, (to.position - from.position) as usize);
+        let read = self.read(file, from.position, (to.position - from.position) as usize);
         let mut bytes = read.map_err(|error| self.damage(from.position, format!("cannot be read: {error}")))?;
         self.identity.salt.restore(&mut bytes);
         check_batches(&bytes, from, to).map(drop).map_err(|what| self.damage(from.position, what))

@@ -6,8 +6,8 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -18,7 +18,7 @@ use rustix::io::{Errno, ReadWriteFlags};
 
 use super::recent_names::RecentNames;
 use super::{DirEntry, Shortage, Storage, StorageFile, StorageLock, if_exists, write_zeros};
-use crate::limits::{CACHE_PROBE_BYTES, DESCRIPTOR_PAUSE_MS, DESCRIPTOR_TRIES, WRITTEN_TAIL_BYTES};
+use crate::limits::{CACHE_PROBE_BYTES, DESCRIPTOR_PAUSE_MS, DESCRIPTOR_TRIES, PAGE_BYTES, WRITTEN_TAIL_BYTES};
 
 /// Storage on the real file system, confined to one root directory.
 #[derive(Debug, Clone)]
@@ -169,6 +169,36 @@ fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
+/// Reads with `O_DIRECT`, which needs whole pages, both in the file and in memory. No other call may use `fd` meanwhile.
+fn read_direct(fd: &OwnedFd, position: u64, len: usize) -> io::Result<Vec<u8>> {
+    let (page, before) = (PAGE_BYTES as usize, (position % PAGE_BYTES) as usize);
+    let whole = (before + len).next_multiple_of(page);
+    let mut memory = vec![0_u8; whole + page];
+    let address = memory.as_ptr().addr();
+    let aligned = address.next_multiple_of(page) - address;
+    let flags = fs::fcntl_getfl(fd)?;
+    fs::fcntl_setfl(fd, flags | OFlags::DIRECT)?;
+    let read = read_pages(fd, position - before as u64, &mut memory[aligned..aligned + whole]);
+    fs::fcntl_setfl(fd, flags)?;
+    memory.truncate(aligned + read?.clamp(before, before + len));
+    memory.drain(..aligned + before);
+    Ok(memory)
+}
+
+/// Returns how many bytes it has read. A part of a page is the end of the file.
+fn read_pages(fd: &OwnedFd, position: u64, out: &mut [u8]) -> io::Result<usize> {
+    let mut done = 0;
+    while done < out.len() {
+        let (rest, at) = (&mut out[done..], position + done as u64);
+        let got: usize = retry(|| Ok(rustix::io::pread(fd, &mut *rest, at)?))?;
+        done += got;
+        if got == 0 || !got.is_multiple_of(PAGE_BYTES as usize) {
+            break;
+        }
+    }
+    Ok(done)
+}
+
 impl RealFile {
     fn new(storage: FileStorage, fd: OwnedFd) -> Self {
         let [changes, synced, written_to] = [0; 3].map(AtomicU64::new);
@@ -183,6 +213,18 @@ impl RealFile {
     fn with<T>(&self, call: impl FnOnce(&OwnedFd) -> io::Result<T>) -> io::Result<T> {
         loop {
             let handle = self.handle.read();
+            if let Handle::Open(fd) = &*handle {
+                return call(fd);
+            }
+            drop(handle);
+            self.reopen()?;
+        }
+    }
+
+    /// As [`RealFile::with`], while no other thread uses the descriptor.
+    fn alone<T>(&self, call: impl FnOnce(&OwnedFd) -> io::Result<T>) -> io::Result<T> {
+        loop {
+            let handle = self.handle.write();
             if let Handle::Open(fd) = &*handle {
                 return call(fd);
             }
@@ -361,9 +403,17 @@ impl StorageFile for RealFile {
         is_cached.unwrap_or(true)
     }
 
-    fn drop_cache(&self) -> io::Result<()> {
-        // The whole file, because Linux keeps a large folio that a range covers only in part.
-        self.with(|fd| Ok(fs::fadvise(fd, 0, None, fs::Advice::DontNeed)?))
+    fn read_from_disk(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        static WARNING: Once = Once::new();
+        match self.alone(|fd| read_direct(fd, position, len)) {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => {
+                WARNING.call_once(|| {
+                    tracing::warn!(%error, "the file system refuses O_DIRECT, so the page cache can hide damage");
+                });
+                self.read_new(position, len)
+            }
+            other => other,
+        }
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -472,6 +522,48 @@ mod tests {
         file.write_at(0, b"0123456789").expect("write");
         for (at, len, expected) in [(0, 4, "0123"), (4, 100, "456789"), (10, 5, ""), (3, 0, "")] {
             assert_eq!(file.read_new(at, len).expect("read"), expected.as_bytes(), "{len} bytes at {at}");
+        }
+    }
+
+    #[test]
+    fn a_read_from_the_disk_takes_any_range_and_has_the_unsynced_writes() {
+        let temp = tempfile::tempdir().expect("temporary directory");
+        let file = FileStorage::new(temp.path()).create(&temp.path().join("file")).expect("create");
+        let bytes: Vec<u8> = (0..=250).cycle().take(10_000).collect();
+        file.write_at(0, &bytes).expect("write");
+        for (at, len) in [(0, 4096), (1, 0), (4095, 2), (100, 9_000), (9_000, 5_000), (10_001, 5), (20_000, 5)] {
+            let expected: Vec<u8> = bytes.iter().copied().skip(at).take(len).collect();
+            assert_eq!(file.read_from_disk(at as u64, len).expect("read"), expected, "{len} bytes at {at}");
+        }
+        file.write_at(1, b"odd").expect("later calls need no alignment");
+    }
+
+    /// The bytes that this thread fetches from block devices for some work. None if the kernel does not count them.
+    fn fetched_for(work: impl FnOnce() -> io::Result<Vec<u8>>) -> Option<usize> {
+        let so_far = || {
+            let counters = std::fs::read_to_string("/proc/thread-self/io").ok()?;
+            counters.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse::<usize>().ok()
+        };
+        let before = so_far()?;
+        work().expect("read");
+        Some(so_far()? - before)
+    }
+
+    #[test]
+    fn a_read_from_the_disk_reaches_the_device_although_the_pages_are_cached() {
+        let temp = tempfile::tempdir().expect("temporary directory");
+        let (storage, path, len) = (FileStorage::new(temp.path()), temp.path().join("file"), 1_usize << 20);
+        let file = RealFile::new(storage.clone(), storage.open_with(&path, OFlags::CREATE).expect("create"));
+        file.write_at(0, &vec![7; len]).and_then(|()| file.sync()).expect("write");
+        file.with(|fd| Ok(fs::fadvise(fd, 0, None, fs::Advice::DontNeed)?)).expect("advice");
+        // This also brings the pages back into the cache.
+        if fetched_for(|| file.read_new(0, len)).is_none_or(|bytes| bytes < len) {
+            eprintln!("cannot tell: not even an uncached read in {} is counted, as on tmpfs", temp.path().display());
+            return;
+        }
+        for _ in 0..2 {
+            let fetched = fetched_for(|| file.read_from_disk(0, len));
+            assert!(fetched >= Some(len), "the device has sent {fetched:?} of {len} bytes");
         }
     }
 

@@ -435,6 +435,30 @@ impl MemFile {
         there.put(position, bytes)
     }
 
+    /// Makes a read that the hook sees. `fill` gets its position, and the part of `out` for which the file has bytes.
+    fn read_with(
+        &self,
+        position: u64,
+        out: &mut [u8],
+        fill: impl FnOnce(&Inode, usize, &mut [u8]),
+    ) -> io::Result<usize> {
+        self.check_open()?;
+        let flip = match self.disk.begin_call(Op::Read, &self.path, position, out.len()) {
+            Some(Fault::Flip(bit)) => Some(bit),
+            Some(Fault::Fail(e) | Fault::Short(_, e)) => return Err(e),
+            _ => None,
+        };
+        let inode = self.inode.lock();
+        let from = (position as usize).min(inode.seen().len());
+        let len = out.len().min(inode.seen().len() - from);
+        fill(&inode, from, &mut out[..len]);
+        if let Some(bit) = flip.filter(|_| len > 0) {
+            let bit = bit % (len as u64 * 8);
+            out[(bit / 8) as usize] ^= 1 << (bit % 8);
+        }
+        Ok(len)
+    }
+
     fn change(&self, op: Op, wanted: u64, change: FileOp) -> io::Result<()> {
         self.check_open()?;
         if let Some(fault) = self.disk.begin_call(op, &self.path, wanted, 0) {
@@ -466,35 +490,23 @@ impl StorageFile for MemFile {
     }
 
     fn read_at(&self, position: u64, out: &mut [u8]) -> io::Result<usize> {
-        self.check_open()?;
-        let flip = match self.disk.begin_call(Op::Read, &self.path, position, out.len()) {
-            Some(Fault::Flip(bit)) => Some(bit),
-            Some(Fault::Fail(e) | Fault::Short(_, e)) => return Err(e),
-            _ => None,
-        };
-        let inode = self.inode.lock();
-        let seen = inode.seen();
-        let from = (position as usize).min(seen.len());
-        let len = out.len().min(seen.len() - from);
-        out[..len].copy_from_slice(&seen[from..from + len]);
-        if let Some(cache) = &mut *self.disk.inner.page_cache.lock() {
-            cache.read(&self.path, from as u64..(from + len) as u64);
-        }
-        if let Some(bit) = flip.filter(|_| len > 0) {
-            let bit = bit % (len as u64 * 8);
-            out[(bit / 8) as usize] ^= 1 << (bit % 8);
-        }
-        Ok(len)
+        self.read_with(position, out, |inode, from, part| {
+            part.copy_from_slice(&inode.seen()[from..from + part.len()]);
+            if let Some(cache) = &mut *self.disk.inner.page_cache.lock() {
+                cache.read(&self.path, from as u64..(from + part.len()) as u64);
+            }
+        })
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {
         self.disk.inner.page_cache.lock().as_ref().is_none_or(|cache| cache.has(&self.path, range))
     }
 
-    fn drop_cache(&self) -> io::Result<()> {
-        self.check_open()?;
-        self.inode.lock().drop_cache();
-        Ok(())
+    fn read_from_disk(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        let mut out = vec![0; len];
+        let got = self.read_with(position, &mut out, Inode::read_from_disk)?;
+        out.truncate(got);
+        Ok(out)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -118,9 +118,10 @@ pub trait StorageFile: Send + Sync + Debug {
     fn is_cached(&self, _range: Range<u64>) -> bool {
         true
     }
-    /// Evicts the file's clean pages from the page cache, so that reads show what the disk has. That differs after a failed sync.
-    fn drop_cache(&self) -> io::Result<()> {
-        Ok(())
+    /// As [`StorageFile::read_new`], but past the page cache, which goes on serving bytes whose sync has failed or whose sector has gone
+    /// bad. Unsynced writes to the range are sent to the disk first, without becoming durable. The cache keeps what it has.
+    fn read_from_disk(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.read_new(position, len)
     }
     /// Makes contents and length durable (fdatasync). Never repeat it after an error: Linux has marked the lost pages
     /// as clean, and the next call succeeds without writing them.

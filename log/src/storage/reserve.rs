@@ -185,7 +185,7 @@ impl StorageFile for ReservedFile {
         read_at(position: u64, out: &mut [u8]) -> io::Result<usize>;
         read_new(position: u64, len: usize) -> io::Result<Vec<u8>>;
         is_cached(range: std::ops::Range<u64>) -> bool;
-        drop_cache() -> io::Result<()>;
+        read_from_disk(position: u64, len: usize) -> io::Result<Vec<u8>>;
         sync() -> io::Result<()>;
         set_len(len: u64) -> io::Result<()>;
         preallocate(len: u64) -> io::Result<()>;

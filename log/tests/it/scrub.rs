@@ -122,9 +122,9 @@ fn fail_syncs(disk: &MemStorage) {
     })));
 }
 
-/// Damages this byte of a closed segment, and restarts on the same boot after a patch that has not reached the disk.
-fn restarted_with_cached_patch(position: u64, sync_fails: bool) -> (MemStorage, Log, Flaw) {
-    let ((disk, mut log), (_, source)) = (written(40_000, 0), written(40_000, 0));
+/// Damages this byte of the first segment, and restarts on the same boot after a patch that has not reached the disk.
+fn restarted_with_cached_patch(segment_bytes: u64, position: u64, sync_fails: bool) -> (MemStorage, Log, Flaw) {
+    let ((disk, mut log), (_, source)) = (written(segment_bytes, 0), written(segment_bytes, 0));
     flip(&disk, 0, position);
     let flaw = flaws(&log).remove(0);
     let patch = flaw.patch(copy_for(&flaw, &source)).expect("they are the same batches");
@@ -137,8 +137,8 @@ fn restarted_with_cached_patch(position: u64, sync_fails: bool) -> (MemStorage, 
     }
     disk.kill_process();
     drop(log);
-    let (log, _) = open(&disk, config(40_000));
-    assert!(flaws(&log).is_empty(), "the page cache has the patch");
+    let (log, _) = open(&disk, config(segment_bytes));
+    assert_eq!(read_all(&log), read_all(&source), "the page cache has the patch");
     (disk, log, flaw)
 }
 
@@ -155,7 +155,7 @@ fn assert_sound_after_power_failure(disk: &MemStorage, log: Log) {
 #[test]
 fn a_patch_whose_sync_has_failed_does_not_hide_the_damage_from_the_next_process() {
     for position in [20, 9_000] {
-        let (disk, mut log, flaw) = restarted_with_cached_patch(position, true);
+        let (disk, mut log, flaw) = restarted_with_cached_patch(40_000, position, true);
         let again = look_again(&log, &flaw).expect("step").expect("the disk is still damaged");
         mend(&mut log, &again, &written(40_000, 0).1);
         assert_sound_after_power_failure(&disk, log);
@@ -163,13 +163,41 @@ fn a_patch_whose_sync_has_failed_does_not_hide_the_damage_from_the_next_process(
 }
 
 #[test]
+fn a_regular_scrub_finds_damage_under_a_cached_patch_in_closed_and_open_segments() {
+    for (segment_bytes, position) in [(40_000, 20), (40_000, 9_000), (1 << 20, 9_000)] {
+        let (disk, mut log, flaw) = restarted_with_cached_patch(segment_bytes, position, true);
+        let [again]: [Flaw; 1] = flaws(&log).try_into().expect("one flaw");
+        assert_eq!(again.needs(), flaw.needs());
+        mend(&mut log, &again, &written(40_000, 0).1);
+        assert_sound_after_power_failure(&disk, log);
+    }
+}
+
+#[test]
+fn damage_that_a_reader_finds_only_in_the_page_cache_is_mended() {
+    let ((disk, mut log), (_, source)) = (written(40_000, 0), written(40_000, 0));
+    let file = disk.open(&log_dir().join(format!("{:020}.log", 0))).expect("a segment");
+    let byte = file.read_new(9_000, 1).expect("read")[0];
+    file.write_at(9_000, &[!byte]).expect("write");
+    fail_syncs(&disk);
+    file.sync().expect_err("the disk never gets that byte");
+    disk.set_hook(None);
+    assert!(flaws(&log).is_empty());
+    let failed = (0..log.end_offset()).find_map(|offset| log.read(offset, 1, u64::MAX, true).err());
+    let Some(LogError::Damaged(damage)) = failed else { panic!("{failed:?}") };
+    let flaw = log.scrub_around(&damage).and_then(|mut scrub| scrub.step().expect("step").flaw);
+    mend(&mut log, &flaw.expect("the cache is damaged"), &source);
+    assert_eq!(read_all(&log), read_all(&source));
+}
+
+#[test]
 fn a_patch_that_a_killed_process_has_not_synced_counts_only_once_it_is_durable() {
     for position in [20, 9_000] {
-        let (disk, log, flaw) = restarted_with_cached_patch(position, false);
+        let (disk, log, flaw) = restarted_with_cached_patch(40_000, position, false);
         assert!(look_again(&log, &flaw).expect("step").is_none());
         assert_sound_after_power_failure(&disk, log);
 
-        let (disk, log, flaw) = restarted_with_cached_patch(position, false);
+        let (disk, log, flaw) = restarted_with_cached_patch(40_000, position, false);
         fail_syncs(&disk);
         assert!(look_again(&log, &flaw).is_err_and(|error| error.is_fatal()));
     }

@@ -52,6 +52,14 @@ fn write(data: &mut Vec<u8>, position: u64, bytes: &[u8]) {
     data[start..end].copy_from_slice(bytes);
 }
 
+/// Copies between two parts of a file, which begin at these positions, as far as they overlap.
+fn copy_overlap(out: &mut [u8], out_at: usize, bytes: &[u8], bytes_at: usize) {
+    let (start, end) = (out_at.max(bytes_at), (out_at + out.len()).min(bytes_at + bytes.len()));
+    if start < end {
+        out[start - out_at..end - out_at].copy_from_slice(&bytes[start - bytes_at..end - bytes_at]);
+    }
+}
+
 impl Inode {
     /// A durable file of these bytes.
     pub(super) fn of(bytes: Vec<u8>) -> Inode {
@@ -80,17 +88,25 @@ impl Inode {
         self.pending.drain(..).for_each(|op| apply(Arc::make_mut(&mut self.durable), &op));
     }
 
-    /// A failed sync: the unsynced changes stay visible until the machine stops or the cache is dropped, and are never written.
+    /// A failed sync: the unsynced changes stay visible until the machine stops, and are never written.
     pub(super) fn forget_pending(&mut self) {
         self.pending.clear();
     }
 
-    /// Loses the bytes that a failed sync has left behind. Changes that can still be written stay, and so does the length.
-    pub(super) fn drop_cache(&mut self) {
-        let mut bytes = self.durable.to_vec();
-        self.pending.iter().for_each(|op| apply(&mut bytes, op));
-        bytes.resize(self.seen.len(), 0);
-        self.seen = Arc::new(bytes);
+    /// Reads without the bytes that a failed sync has left behind. Changes that can still be written count.
+    pub(super) fn read_from_disk(&self, from: usize, out: &mut [u8]) {
+        out.fill(0);
+        copy_overlap(out, from, &self.durable, 0);
+        for op in &self.pending {
+            match op {
+                FileOp::Write(position, bytes) => copy_overlap(out, from, bytes, *position as usize),
+                FileOp::SetLen(len) => {
+                    let kept = (*len as usize).saturating_sub(from).min(out.len());
+                    out[kept..].fill(0);
+                }
+                FileOp::Extend(_) => {}
+            }
+        }
     }
 
     /// A power failure. `keep` is asked about each change as described above; `unit` is the size of a sector.
@@ -166,6 +182,19 @@ mod tests {
             asked == 1
         });
         assert_eq!(file.seen(), &[0; 9100][..]);
+    }
+
+    #[test]
+    fn the_disk_gets_unsynced_changes_but_not_those_of_a_failed_sync() {
+        let mut file = Inode::of(b"aaaaaa".to_vec());
+        file.change(FileOp::Write(1, b"xx".to_vec()));
+        file.forget_pending();
+        for op in [FileOp::SetLen(4), FileOp::Write(5, b"bbb".to_vec())] {
+            file.change(op);
+        }
+        let mut out = [9; 5];
+        file.read_from_disk(2, &mut out);
+        assert_eq!(&out, b"aa\0bb");
     }
 
     /// All bytes are old (ones, nothing, or zeros behind the old end), or all are new.

@@ -149,8 +149,8 @@ impl StorageFile for Hangable<dyn StorageFile> {
         self.real.is_cached(range)
     }
 
-    fn drop_cache(&self) -> io::Result<()> {
-        self.real.drop_cache()
+    fn read_from_disk(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.real.read_from_disk(position, len)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
