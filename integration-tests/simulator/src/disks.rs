@@ -407,17 +407,26 @@ impl World {
         path: &Path,
         bytes: Vec<u8>,
     ) -> Result<bool, String> {
-        let (Some(process), disk) = (self.process(id), self.nodes[&id].disk.clone()) else { return Ok(false) };
+        let is_stored = self.put_damage(id, at, path, bytes);
+        if is_stored && self.rng.chance(60) {
+            self.strike(id, false)?;
+        }
+        Ok(is_stored)
+    }
+
+    /// The same, and the broker keeps running.
+    pub(super) fn put_damage(&mut self, id: BrokerId, at: TopicPartition, path: &Path, bytes: Vec<u8>) -> bool {
+        let (Some(process), disk) = (self.process(id), self.nodes[&id].disk.clone()) else { return false };
         let before = process.log_of(at).map_or(0, log::Log::end_offset);
         let tried = disk.fork();
         let written = tried.damage(path, bytes.clone());
         let is_torn = process.would_find(at, &tried).is_ok_and(|end| end < before);
         let may_tear = self.plan.twists.contains(&Twist::LastWriteDamaged) && self.has_other_copies_of(id, |_| true);
         if written.is_err() || (is_torn && !may_tear) {
-            return Ok(false);
+            return false;
         }
         if disk.contents(path).is_ok_and(|now| now == bytes) || disk.damage(path, bytes).is_err() {
-            return Ok(false);
+            return false;
         }
         self.taint(id);
         if let Some(node) = self.nodes.get_mut(&id) {
@@ -426,10 +435,7 @@ impl World {
             node.torn.extend(is_torn.then_some(at));
         }
         self.laws.tally.saw_if(is_torn, Sometimes::LastWriteDamaged);
-        if self.rng.chance(60) {
-            self.strike(id, false)?;
-        }
-        Ok(true)
+        true
     }
 
     /// With a link or a backup, damage hits last segments and topics without syncs only in mixed runs. The others always come to rest.

@@ -28,10 +28,10 @@ impl World {
         for id in awake.map(|node| node.id).collect::<Vec<_>>() {
             self.look_at_half_mended(id)?;
             self.write_patches(id)?;
-            let fault = self.draw_scrub_fault(id, &[Kind::BadReads]);
+            let fault = self.draw_scrub_fault(id, 40, &[Kind::BadReads]);
             self.fetch_patches(id, fault.as_ref());
             self.count_scrub_fault(id, fault);
-            self.give_scrubber_work(id)?;
+            self.give_scrubber_work(id);
         }
         Ok(())
     }
@@ -103,7 +103,12 @@ impl World {
         // Otherwise the disk has been replaced.
         places.retain(|_| node.latent);
         for (at, flaw) in places {
-            let look = |log: &Log| log.scrub_around(&flaw.damage)?.step().ok();
+            let look = |log: &Log| {
+                let kept = log.start_offset()..=log.end_offset();
+                // Nobody mends bytes that have been deleted or truncated meanwhile.
+                let is_kept = flaw.needs().is_none_or(|(it, _)| kept.contains(&it.start) && kept.contains(&it.end));
+                log.scrub_around(&flaw.damage).filter(|_| is_kept)?.step().ok()
+            };
             match self.read_log(id, at, look) {
                 None => waiting.push((at, flaw)),
                 Some(Some(Scrubbed { flaw: None, .. })) => {
@@ -122,7 +127,7 @@ impl World {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let (life, patches) = (node.life, std::mem::take(&mut node.monitor.patches));
         for (at, flaw, patch) in patches {
-            let fault = self.draw_scrub_fault(id, &[Kind::BadWrite, Kind::FailedSync, Kind::PowerFailure]);
+            let fault = self.draw_scrub_fault(id, 75, &[Kind::BadWrite, Kind::FailedSync, Kind::PowerFailure]);
             let Some(node) = self.nodes.get_mut(&id) else { break };
             let Some(process) = node.process.as_mut() else { break };
             let outcome = under(fault.as_ref(), &node.disk, || process.mend(at, patch));

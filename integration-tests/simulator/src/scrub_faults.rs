@@ -79,9 +79,9 @@ impl Node {
 
 impl World {
     /// Draws whether the next step of a damaged broker's scrubber meets a fault, and which of these.
-    pub(super) fn draw_scrub_fault(&mut self, id: BrokerId, kinds: &[Kind]) -> Option<ScrubFault> {
+    pub(super) fn draw_scrub_fault(&mut self, id: BrokerId, percent: u64, kinds: &[Kind]) -> Option<ScrubFault> {
         let is_exposed = self.nodes.get(&id).is_some_and(|node| node.latent && !node.awaits_fault());
-        (is_exposed && self.twists(Twist::ScrubsFail, 40)).then(|| ScrubFault {
+        (is_exposed && self.twists(Twist::ScrubsFail, percent)).then(|| ScrubFault {
             kind: *self.rng.one_of(kinds),
             rng: Arc::new(Mutex::new(Random::new(self.rng.number()))),
             sprung: Arc::default(),
@@ -101,27 +101,43 @@ impl World {
         Some(kind)
     }
 
-    /// Now and then flips a bit among the batches of an old segment. Other damage is seldom of a kind that a scrubber mends.
-    pub(super) fn give_scrubber_work(&mut self, id: BrokerId) -> Result<(), String> {
+    /// Now and then flips a bit among the batches of a log's oldest segment. Other damage is seldom of a kind that a scrubber mends.
+    ///
+    /// That segment may be open, since logs fill their first one late in the faults, if at all. The broker is not killed, because its
+    /// start would set such a log aside.
+    pub(super) fn give_scrubber_work(&mut self, id: BrokerId) {
         if self.now < self.plan.faults_from_ms || !self.twists(Twist::ScrubsFail, 20) || !self.has_other_copies(id) {
-            return Ok(());
+            return;
         }
-        let Some(process) = self.process(id) else { return Ok(()) };
+        let Some(process) = self.process(id) else { return };
         let oldest_of = |at: TopicPartition| {
-            let segments = process.log_of(at)?.segments();
-            let [oldest, _, ..] = &segments[..] else { return None };
+            let oldest = process.log_of(at)?.segments().into_iter().find(|segment| segment.bytes > 0)?;
             Some((at, process.dir_of(at).join(format!("{:020}.log", oldest.base)), oldest.bytes))
         };
         let places: Vec<_> = self.quorum.image.topics.replicas_on(id).filter_map(oldest_of).collect();
-        let Some((at, path, size)) = self.rng.shuffled(&places).pop() else { return Ok(()) };
+        let Some((at, path, size)) = self.rng.shuffled(&places).pop() else { return };
         let mut bytes = self.nodes[&id].disk.contents(&path).unwrap_or_default();
         let position = usize::try_from(FIRST_BATCH_AT + self.rng.below(size)).unwrap_or(usize::MAX);
-        let Some(byte) = bytes.get_mut(position) else { return Ok(()) };
+        let Some(byte) = bytes.get_mut(position) else { return };
         *byte ^= 1;
-        if self.store_damage(id, at, &path, bytes)? {
+        if self.put_damage(id, at, &path, bytes) {
             self.trace.note(self.now, Some(id), format_args!("a bit has flipped in {}", path.display()));
             self.struck(Fault::Damage);
         }
-        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::Plan;
+    use crate::runner::run_plan;
+
+    /// One seed in 25 has the twist, so a quarter of its runs is one seed in 100.
+    #[test]
+    fn the_power_fails_in_a_patch_in_a_quarter_of_the_runs_with_the_twist() {
+        let plans = (1..=2_000).map(Plan::of).filter(|plan| plan.twists.contains(&Twist::ScrubsFail)).take(8);
+        let tallies = plans.map(|plan| run_plan(plan, None).expect("the laws hold"));
+        assert_eq!(tallies.filter(|tally| tally.seen.contains_key(&Sometimes::PowerFailedInPatch)).take(2).count(), 2);
     }
 }

@@ -74,7 +74,7 @@ planted::listed! {
         LostForGood,
         /// After the healing, a bit flips in an old segment.
         BitsRot,
-        /// Bits flip in old segments during the faults. The scrubber's reads, writes and syncs fail, and so does the power while it mends.
+        /// Bits flip in the oldest segments during the faults. The scrubber's reads, writes and syncs fail, and so does the power while it mends.
         ScrubsFail,
         /// A request for markers arrives seconds after its coordinator has given it up.
         LateMarkers,
