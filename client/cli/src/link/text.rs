@@ -74,7 +74,9 @@ fn copies_above_zero(topics: &[LinkTopic]) -> Option<String> {
         0 => String::new(),
         others => format!(" (and {others} more)"),
     };
-    Some(format!("above offset 0 in {first}{more}; the source has deleted the earlier records (see --partitions)"))
+    Some(format!(
+        "above offset 0 in {first}{more}; the mirror may never have had the earlier records (see --partitions)"
+    ))
 }
 
 fn last_switch(switch: &Switch) -> String {

@@ -229,7 +229,9 @@ impl Pair {
             let RewindTo::Empty(start @ 1..) = image.links.foreign_log(at).rewind?.to else { return None };
             let named = said.topic_status.iter().filter(|it| it.name == topic.name && it.begins_above_zero);
             let mut statuses = named.flat_map(|it| &it.partitions);
-            let is_stated = statuses.any(|it| it.partition == at.partition && it.copied_from == Some(start));
+            // A recovery may have lost a later rewind.
+            let is_right = |from: u64| from == start || (from > start && image.cluster.incarnation > 1);
+            let is_stated = statuses.any(|it| it.partition == at.partition && it.copied_from.is_some_and(is_right));
             (!is_stated).then(|| format!("{mirror} does not say that its copy of {at} begins at {start}"))
         })
     }

@@ -17,7 +17,7 @@ use super::mirror::Mirror;
 use super::reports::is_shown;
 use super::role::Role;
 use super::shared::Shared;
-use super::skips::copied_from;
+use super::skips::begins_above_zero;
 use super::switch_progress::awaited;
 use super::tombstones::{is_unmended, text_of};
 use super::unshown_groups;
@@ -113,7 +113,7 @@ impl Faults {
             None => self.short.clear(),
         }
         self.lags = lags;
-        let is_above_zero = |at| copied_from(shared, image, link, at).is_some_and(|from| from > 0);
+        let is_above_zero = |at| begins_above_zero(shared, image, link, at);
         let above_zero = topics_of(image, link.id).filter(|topic| numbered(topic).any(|(at, _)| is_above_zero(at)));
         self.above_zero = above_zero.map(|topic| topic.id).collect();
         self.state_topics = state_topic_concerns(image, link, role);

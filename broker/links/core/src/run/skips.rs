@@ -14,6 +14,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::link::v1::Catalog;
+use protocol::rpc::pb::links::v1::CopyState;
 use std::collections::BTreeMap;
 
 use super::reports::is_shown;
@@ -164,17 +165,26 @@ impl FirstStarts {
 
 /// Where a mirror's copy begins: it may never have had the earlier records. None in any other role, and while it is not known.
 ///
-/// A log skips offsets only by a rewind that empties it. Where the image may no longer show that one, the log's start stands in for it.
+/// A log skips offsets only by a rewind that empties it. The image has only the last rewind, and a recovery may have lost later ones.
+/// Where it may not show the right one, the log's start stands in for it.
 pub(super) fn copied_from(shared: &Shared, image: &MetadataImage, link: &Link, at: TopicPartition) -> Option<u64> {
     if !link.state.copies() {
         return None;
     }
+    // A new log is at offset 0 before anybody has asked where the source's begins.
+    let begun = shared.surveys.seen.get(at).filter(|log| log.end.high_watermark > 0 || log.state == CopyState::Agrees);
     let was_recovered = image.cluster.incarnation > 1;
     match image.links.foreign_log(at).rewind {
-        Some(Rewind { to: RewindTo::Empty(start), .. }) => Some(start),
-        None | Some(Rewind { number: 1, .. }) if !was_recovered => Some(0),
-        _ => shared.surveys.seen.get(at).map(|log| log.end.log_start),
+        Some(Rewind { to: RewindTo::Empty(start), .. }) if !was_recovered => Some(start),
+        None | Some(Rewind { number: 1, .. }) if !was_recovered => begun.map(|_| 0),
+        _ => begun.map(|log| log.end.log_start),
     }
+}
+
+/// Whether [`copied_from`] is above 0. It is asked for every partition after each survey, so it searches the image only if it must.
+pub(super) fn begins_above_zero(shared: &Shared, image: &MetadataImage, link: &Link, at: TopicPartition) -> bool {
+    shared.surveys.seen.get(at).is_none_or(|log| log.end.log_start > 0)
+        && copied_from(shared, image, link, at).is_some_and(|from| from > 0)
 }
 
 /// Stores the report about these offsets. Those of a topic must follow each other.

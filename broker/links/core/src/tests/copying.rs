@@ -453,7 +453,12 @@ fn a_mirror_says_where_a_copy_begins_whose_first_records_it_has_never_seen() {
         world.run(1_000);
         world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(10);
         world.create(&terms()).unwrap();
-        world.run(6_000);
+        for _ in 0..120 {
+            world.run(50);
+            let topics = world.describe(1).topic_status;
+            let mut firsts = topics.iter().filter_map(|topic| topic.partitions.first());
+            assert!(firsts.all(|first| first.copied_from != Some(0)), "{is_kafka}: {topics:?}");
+        }
         assert_eq!(stated_start(&mut world, 1), (true, Some(10)), "{is_kafka}");
         assert!(!has(&mut world, 1, "link-overtaken"), "an old topic with retention is no cause for alarm");
         world.sites[1].logs.get_mut(&orders(0)).unwrap().trim(20);
@@ -479,6 +484,19 @@ fn a_copy_that_has_had_every_record_begins_at_0_unless_a_recovery_may_have_lost_
     recover(&mut world, 1, survivor);
     world.run(6_000);
     assert_eq!(stated_start(&mut world, 1), (true, Some(10)));
+}
+
+#[test]
+fn a_recovery_that_loses_the_last_rewind_does_not_bring_back_the_start_of_the_one_before() {
+    let mut world = World::linked(&terms());
+    overtake(&mut world);
+    let (survivor, earlier) = (world.sites[1].cluster.image.clone(), world.sites[1].log(orders(0)).start);
+    overtake(&mut world);
+    let start = world.sites[1].log(orders(0)).start;
+    assert!(0 < earlier && earlier < start);
+    recover(&mut world, 1, survivor);
+    world.run(6_000);
+    assert_eq!(stated_start(&mut world, 1), (true, Some(start)));
 }
 
 #[test]
