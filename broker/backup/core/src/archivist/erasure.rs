@@ -200,9 +200,11 @@ impl Archivist {
 
     /// While no cut is complete, nothing newer expires anyway, and the same outage keeps copies from being sealed.
     pub(super) fn erasure_problems(&self, now: Millis) -> Vec<BackupProblem> {
-        let mut problems = self.stalled_expiry(now).map_or_else(|| self.work.late_erasure.clone(), |stall| vec![stall]);
+        let stall = self.stalled_expiry(now);
+        let expiry = self.expiry_problem(stall.is_some());
+        let mut problems = stall.map_or_else(|| self.work.late_erasure.clone(), |stall| vec![stall]);
         problems.extend(self.kept_batch_problem());
-        problems.extend(self.expiry_problem());
+        problems.extend(expiry);
         problems
     }
 

@@ -67,7 +67,7 @@ fn overdue_problem(note: Option<&Note>, elapsed_ms: u64) -> Option<BackupProblem
     let (hours, window) = (age_ms / HOUR_MS, keep_ms / HOUR_MS);
     let cause = match note {
         Some(note) => format!(
-            "cuts that are {hours} h old have not expired, although the last expiry, of {}, had a window of {window} h",
+            "cuts that are {hours} h old are not known to have expired, and the last expiry, of {}, had a window of {window} h",
             time_text(note.noted_ms)
         ),
         None => format!("the backup has run for {hours} h, and no expiry has left a note in its store"),
@@ -89,11 +89,12 @@ impl Archivist {
         self.jobs.push(Job::Store { id, job: StoreJob::ReadNote });
     }
 
-    pub(super) fn expiry_problem(&self) -> Option<BackupProblem> {
+    /// `is_stalled`: no cut has long been complete. That has its own finding, and no expiry can help it.
+    pub(super) fn expiry_problem(&self, is_stalled: bool) -> Option<BackupProblem> {
         let (expiries, note) = (&self.expiries, self.expiries.note.as_ref());
         // The expiry of release 0.3 leaves no note, and a rolling upgrade waits for health.
         let is_judged = note.is_some() || (expiries.has_read && self.image.cluster.allows(Feature::Pruning));
-        let overdue = || overdue_problem(note, self.work.head.elapsed_ms).filter(|_| is_judged);
+        let overdue = || overdue_problem(note, self.work.head.elapsed_ms).filter(|_| is_judged && !is_stalled);
         expiries.unreadable_problem().or_else(|| note.and_then(holdup_problem)).or_else(overdue)
     }
 }

@@ -394,7 +394,7 @@ fn an_expiry_that_is_killed_every_day_is_reported_by_every_archivist_until_one_f
     }
     for _ in 0..2 {
         let message = late(&world, &running).unwrap();
-        assert!(message.contains("have not expired") && message.ends_with("a window of 72 h"), "{message}");
+        assert!(message.contains("not known to have expired") && message.ends_with("a window of 72 h"), "{message}");
         running = world.appoint();
     }
 
@@ -416,6 +416,16 @@ fn a_backup_without_an_expiry_has_the_assumed_window_until_one_states_another() 
     assert!(has_expired(&world, 30 * DAY_MS));
     assert_eq!(late_after(&mut world, &mut running, 15 * DAY_MS), None);
     assert!(late_after(&mut world, &mut running, DAY_MS).unwrap().ends_with("a window of 720 h"));
+}
+
+#[test]
+fn expire_is_not_blamed_while_no_cut_is_complete() {
+    let (mut world, mut running) = idle();
+    assert_eq!(late_after(&mut world, &mut running, DAY_MS), None);
+    assert!(has_expired(&world, DAY_MS));
+    set_leader(&mut world, 0, LeaderChange::Nobody);
+    assert!(late_after(&mut world, &mut running, 4 * DAY_MS).unwrap().contains("no cut has been complete"));
+    assert_eq!(world.problems(&running).into_iter().filter(|kind| kind == ERASURE_LATE).count(), 1);
 }
 
 #[test]
