@@ -26,25 +26,37 @@ const EPOCH_BITS: u32 = 20;
 const COUNTER_BITS: u32 = 32;
 /// What stands in place of the id of a cluster that is not known. It is stored, and no id has spaces.
 const UNKNOWN_CLUSTER: &str = "an unknown one in the backup of";
+/// What stands between the id of a cluster and its life. It is stored too.
+const IN_LIFE: &str = " in life ";
 
 impl KnownPrefix {
+    /// The `cluster` of a prefix, from its id as Kafka clients see it. A program that knows no lives stores it and passes it on whole.
+    pub fn cluster_name(id: &str, life: u64) -> String {
+        if life == 0 { id.to_owned() } else { format!("{id}{IN_LIFE}{life:016x}") }
+    }
+
     /// The `cluster` of a prefix that occurs only in the batches of a backup. It names the backed-up cluster, so that the unknown ones of
     /// two backups do not pass for one.
     pub fn unknown_cluster(backed_up: &str) -> String {
         format!("{UNKNOWN_CLUSTER} {backed_up}")
     }
 
-    /// Whether both are of one cluster, and not only of two with the same id.
-    pub fn has_same_cluster(&self, other: &Self) -> bool {
-        self.cluster == other.cluster && self.life == other.life
+    /// The `cluster` without its life.
+    pub fn cluster_id(&self) -> &str {
+        self.cluster.split_once(IN_LIFE).map_or(self.cluster.as_str(), |(id, _)| id)
+    }
+
+    /// Whether they are of two clusters with the same id.
+    pub fn is_of_namesake(&self, other: &Self) -> bool {
+        self.cluster != other.cluster && self.cluster_id() == other.cluster_id()
     }
 
     /// Every prefix that the cluster may have had before this one. The first follows from its id, and they only rise.
     pub fn earlier_ones(&self) -> impl Iterator<Item = Self> {
-        let first = parse(&self.cluster).map_or(self.prefix, |cluster_id| {
+        let first = parse(self.cluster_id()).map_or(self.prefix, |cluster_id| {
             ClusterImage { cluster_id, ..ClusterImage::default() }.derived(0, DERIVED_PREFIX_MAX)
         });
-        (first..self.prefix).map(move |prefix| Self { prefix, ..self.clone() })
+        (first..self.prefix).map(move |prefix| Self { cluster: self.cluster.clone(), prefix })
     }
 
     /// What a message about a clash has to add after the names of the two clusters.
@@ -52,7 +64,7 @@ impl KnownPrefix {
         let is_unknown = [self, other].iter().any(|one| one.cluster.starts_with(UNKNOWN_CLUSTER));
         if is_unknown {
             " (unless they are the same)"
-        } else if self.cluster == other.cluster {
+        } else if self.is_of_namesake(other) {
             " (one was rebuilt with the id of the other)"
         } else {
             ""
@@ -118,7 +130,7 @@ impl ClusterImage {
         ours.insert(self.present_prefix());
         let clashes = |here: &KnownPrefix, there: &KnownPrefix| {
             here.prefix == there.prefix
-                && !here.has_same_cluster(there)
+                && here.cluster != there.cluster
                 && !(theirs.contains(here) && ours.contains(there))
         };
         ours.iter().find_map(|here| Some((here.clone(), theirs.iter().find(|there| clashes(here, there))?.clone())))
@@ -130,7 +142,7 @@ impl ClusterImage {
     }
 
     fn own(&self, prefix: u16) -> KnownPrefix {
-        KnownPrefix { cluster: kafka_form(self.cluster_id), prefix, life: self.life }
+        KnownPrefix { cluster: KnownPrefix::cluster_name(&kafka_form(self.cluster_id), self.life), prefix }
     }
 
     /// Those of `named` that this cluster has yet to remember, and has room for.
@@ -168,7 +180,7 @@ impl ClusterImage {
 mod tests {
     use super::*;
     use crate::ids::BatchNo;
-    use crate::limits::TENURES_KEPT;
+    use crate::limits::{PEER_CLUSTER_BYTES_MAX, TENURES_KEPT};
     use crate::metadata::backup::Tenure;
     use crate::metadata::draft::Fold;
     use crate::metadata::image::MetadataImage;
@@ -211,9 +223,8 @@ mod tests {
 
     #[test]
     fn a_prefix_is_learned_once_and_only_while_there_is_room() {
-        let named = || {
-            [1, 1].into_iter().chain(1..=2_000).map(|prefix| KnownPrefix { cluster: "a".to_owned(), prefix, life: 0 })
-        };
+        let named =
+            || [1, 1].into_iter().chain(1..=2_000).map(|prefix| KnownPrefix { cluster: "a".to_owned(), prefix });
         assert!(cluster(1, Feature::KnownPrefixes.since() - 1).prefixes_to_learn(named()).is_empty());
         let mut image = cluster(1, METADATA_VERSION_MAX);
         for new in image.prefixes_to_learn(named()) {
@@ -227,7 +238,7 @@ mod tests {
     fn a_cluster_does_not_move_to_a_prefix_that_it_knows_to_be_in_use() {
         let mut image = cluster(1, METADATA_VERSION_MAX);
         let taken = image.next_prefix().expect("there is a higher one");
-        image.known_prefixes.push(KnownPrefix { cluster: "a".to_owned(), prefix: taken, life: 0 });
+        image.known_prefixes.push(KnownPrefix { cluster: "a".to_owned(), prefix: taken });
         assert!(image.next_prefix() > Some(taken));
     }
 
@@ -238,6 +249,18 @@ mod tests {
         assert!(image.other_prefixes().is_empty());
         image.last_broker_epoch = BrokerEpoch(1 << EPOCH_BITS);
         assert_eq!(image.other_prefixes(), BTreeSet::from([first]));
+    }
+
+    #[test]
+    fn the_stored_name_of_a_cluster_has_its_life_and_fits_the_limit() {
+        let id = "ASNFZ4mrze8BI0VniavN7w";
+        let [old, new] = [0, 1_234].map(|life| KnownPrefix { cluster: KnownPrefix::cluster_name(id, life), prefix: 7 });
+        assert_eq!(
+            [old.cluster.as_str(), new.cluster.as_str()],
+            [id, "ASNFZ4mrze8BI0VniavN7w in life 00000000000004d2"]
+        );
+        assert!(new.cluster.len() <= PEER_CLUSTER_BYTES_MAX);
+        assert!(new.is_of_namesake(&old) && !new.is_of_namesake(&new));
     }
 
     #[test]

@@ -542,11 +542,9 @@ pub struct ProducerPrefixChosen {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct KnownPrefix {
-    /// Its id, as Kafka clients see it, or [`Self::unknown_cluster`].
+    /// [`Self::cluster_name`] or [`Self::unknown_cluster`].
     pub cluster: String,
     pub prefix: u16,
-    /// Its [`ClusterImage::life`](super::cluster::ClusterImage::life).
-    pub life: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use std::fmt::Display;
 
 impl From<&KnownPrefix> for wire::KnownPrefix {
     fn from(known: &KnownPrefix) -> Self {
-        Self { cluster_id: known.cluster.clone(), prefix: known.prefix.into(), life: known.life }
+        Self { cluster_id: known.cluster.clone(), prefix: known.prefix.into() }
     }
 }
 
@@ -25,7 +25,7 @@ impl From<&KnownPrefix> for wire::KnownPrefix {
 pub fn known_prefix(named: &wire::KnownPrefix) -> Option<KnownPrefix> {
     let prefix = u16::try_from(named.prefix).ok().filter(|prefix| (1..=PRODUCER_PREFIX_MAX).contains(prefix))?;
     let is_cluster = (1..=PEER_CLUSTER_BYTES_MAX).contains(&named.cluster_id.len());
-    is_cluster.then(|| KnownPrefix { cluster: named.cluster_id.clone(), prefix, life: named.life })
+    is_cluster.then(|| KnownPrefix { cluster: named.cluster_id.clone(), prefix })
 }
 
 /// The prefixes that the producers of a peer or a backed-up cluster may have. Release 0.3 names no `others`, even if it has left some.

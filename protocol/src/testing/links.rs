@@ -21,8 +21,8 @@ impl FactGen {
             5 => Some(Fact::LinkRemoved(LinkRemoved { link: LINK })),
             6 => Some(Fact::ProducerPrefixChosen(ProducerPrefixChosen { prefix: image.cluster.next_prefix()? })),
             7 => {
-                let prefix = 1 + u16::try_from(self.rng.below(8)).ok()?;
-                let known = KnownPrefix { cluster: "east".to_owned(), prefix, life: u64::from(prefix % 2) };
+                let known =
+                    KnownPrefix { cluster: "east".to_owned(), prefix: 1 + u16::try_from(self.rng.below(8)).ok()? };
                 image.cluster.prefixes_to_learn([known]).pop().map(Fact::PrefixLearned)
             }
             _ => self.of_linked_topic(image),

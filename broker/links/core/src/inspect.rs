@@ -351,7 +351,7 @@ mod tests {
         let (source, mut mirror) = (source(), Cluster::new(2));
         let prefix = source.image.cluster.producer_prefix();
         mirror.image.cluster.known_prefixes =
-            vec![KnownPrefix { cluster: KnownPrefix::unknown_cluster("east"), prefix, life: 0 }];
+            vec![KnownPrefix { cluster: KnownPrefix::unknown_cluster("east"), prefix }];
         let refusal =
             judge(&mirror.image, &request("new", false), &inspected(&source, "new")).expect_err("it may be another's");
         for text in ["an unknown one in the backup of east", "(unless they are the same)"] {
@@ -364,7 +364,7 @@ mod tests {
         use protocol::metadata::record::KnownPrefix;
         for full in [0, 1] {
             let mut clusters = [source(), Cluster::new(2)];
-            let known = (1..).map(|prefix| KnownPrefix { cluster: "far".to_owned(), prefix, life: 0 });
+            let known = (1..).map(|prefix| KnownPrefix { cluster: "far".to_owned(), prefix });
             clusters[full].image.cluster.known_prefixes = known.take(KNOWN_PREFIXES_MAX).collect();
             assert_eq!(gaps(&clusters[1], &inspected(&clusters[0], "new")), [("producer-ids".to_owned(), true)]);
         }

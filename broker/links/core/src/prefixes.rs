@@ -14,9 +14,8 @@ use protocol::rpc::pb::link::v1::Identity;
 /// The prefixes that the producers of a cluster may have.
 fn named_by(identity: &Identity) -> Vec<KnownPrefix> {
     let own = wire::KnownPrefix {
-        cluster_id: identity.cluster_id.clone(),
+        cluster_id: KnownPrefix::cluster_name(&identity.cluster_id, identity.life),
         prefix: identity.producer_prefix,
-        life: identity.life,
     };
     links::named_prefixes(&own, &identity.known_prefixes)
 }
@@ -29,7 +28,7 @@ pub(crate) fn clash(image: &MetadataImage, peer: &Identity) -> Option<(KnownPref
 /// Whether `peer` knows this cluster's id only as that of another cluster, with which it has then made its link.
 pub(crate) fn knows_only_namesake(image: &MetadataImage, peer: &Identity) -> bool {
     let (own, named) = (image.cluster.present_prefix(), named_by(peer));
-    named.iter().any(|one| one.cluster == own.cluster) && !named.iter().any(|one| one.has_same_cluster(&own))
+    named.iter().any(|one| one.is_of_namesake(&own)) && named.iter().all(|one| one.cluster != own.cluster)
 }
 
 /// Whether one of the clusters knows so many prefixes that it may have ignored the one that clashes.
@@ -43,7 +42,7 @@ pub(crate) fn command(image: &MetadataImage, peer: &Identity) -> Option<ChangeLi
     let is_taken = named
         .iter()
         .chain(&image.cluster.known_prefixes)
-        .any(|one| one.prefix == own.prefix && !one.has_same_cluster(&own));
+        .any(|one| one.prefix == own.prefix && one.cluster != own.cluster);
     let prefixes: Vec<_> = image.cluster.prefixes_to_learn(named).iter().map(wire::KnownPrefix::from).collect();
     let peer_prefix = if is_taken { u32::from(own.prefix) } else { 0 };
     (is_taken || !prefixes.is_empty()).then(|| ChangeLinkRequest {

@@ -517,7 +517,7 @@ fn a_restore_remembers_the_prefixes_of_the_producer_ids_that_it_brings() {
     let mut world = World::of(3);
     let mut request = restoring(1, false, 1, "orders");
     let Some(Change::BeginRestore(begin)) = &mut request.change else { unreachable!() };
-    begin.prefixes = vec![wire::KnownPrefix { cluster_id: "east".to_owned(), prefix: 7, life: 0 }];
+    begin.prefixes = vec![wire::KnownPrefix { cluster_id: "east".to_owned(), prefix: 7 }];
     world.execute(request).expect("it begins");
     assert_eq!(world.image.cluster.known_prefixes.iter().map(|known| known.prefix).collect::<Vec<_>>(), [7]);
 }

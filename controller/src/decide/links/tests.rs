@@ -479,8 +479,7 @@ fn the_prefix_of_producer_ids_rises_once_if_the_peer_has_the_same() {
 #[test]
 fn a_prefix_that_the_peer_has_named_is_remembered_once_and_outlasts_the_link() {
     let mut world = mirror();
-    let prefixes =
-        [7, 0, 7, 70_000].map(|prefix| wire::KnownPrefix { cluster_id: "east".to_owned(), prefix, life: 0 }).to_vec();
+    let prefixes = [7, 0, 7, 70_000].map(|prefix| wire::KnownPrefix { cluster_id: "east".to_owned(), prefix }).to_vec();
     let asked = wire::ChangeLinkRequest { change: None, prefixes, ..request(&world, rewind(1, 0)) };
     world.execute(asked.clone()).expect("it needs no change");
     world.execute(asked).expect("it may be repeated");

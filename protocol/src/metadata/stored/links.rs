@@ -106,7 +106,7 @@ stored_structs! {
 
     struct ProducerPrefixChosenV1 for ProducerPrefixChosen { prefix: u16 }
 
-    struct KnownPrefixV1 for KnownPrefix { cluster: String, prefix: u16, life: u64 }
+    struct KnownPrefixV1 for KnownPrefix { cluster: String, prefix: u16 }
 
     struct ForeignLogRestoredV1 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV1 }
 

@@ -26,10 +26,11 @@ pub(super) fn brought(found: &Found, goal: &Goal) -> Vec<KnownPrefix> {
         .iter()
         .copied()
         .filter(|prefix| *prefix != catalog.producer_prefix && listed.iter().all(|known| known.prefix != *prefix));
-    let (backed_up, life) = (&found.archive.history().cluster_id, catalog.life);
-    let own = wire::KnownPrefix { cluster_id: backed_up.clone(), prefix: catalog.producer_prefix, life };
+    let backed_up = &found.archive.history().cluster_id;
+    let cluster_id = KnownPrefix::cluster_name(backed_up, catalog.life);
+    let own = wire::KnownPrefix { cluster_id, prefix: catalog.producer_prefix };
     let unknown =
-        unlisted.map(|prefix| wire::KnownPrefix { cluster_id: KnownPrefix::unknown_cluster(backed_up), prefix, life });
+        unlisted.map(|prefix| wire::KnownPrefix { cluster_id: KnownPrefix::unknown_cluster(backed_up), prefix });
     named_prefixes(&own, listed).into_iter().chain(unknown.filter_map(|one| known_prefix(&one))).collect()
 }
 

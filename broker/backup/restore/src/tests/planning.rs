@@ -6,6 +6,7 @@ use archive::testing::{Fault, MemoryStore, Op, Scribe, TestHost, block_on, keys,
 use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
 use protocol::metadata::backup::Backup;
+use protocol::metadata::cluster::ClusterImage;
 use protocol::metadata::record::{ConfigResource, Fact};
 use protocol::rpc::pb::admin::v1::KnownPrefix;
 use protocol::rpc::pb::archive::v1::{History, Pin, Position};
@@ -284,7 +285,8 @@ fn a_rebuilt_cluster_is_warned_once_and_remembers_which_life_it_has_restored() {
     give_history_this_clusters_id(&world);
     let response = world.restore(&whole()).unwrap();
     assert!(warns(&response, "was rebuilt") && !warns(&response, "with prefix"));
-    assert!(world.image().cluster.known_prefixes.iter().any(|known| (known.prefix, known.life) == (prefix, 5)));
+    let old = ClusterImage { life: 5, ..World::new(3).image().cluster.clone() }.present_prefix();
+    assert!(world.image().cluster.known_prefixes.contains(&old));
 }
 
 #[test]
@@ -358,7 +360,7 @@ fn a_cluster_avoids_the_producer_ids_that_the_backed_up_one_had_from_others() {
 fn a_restored_cluster_knows_the_prefixes_of_the_backed_up_one_and_of_its_peers_and_batches() {
     let mut world = World::new(3);
     world.scribe.catalog.producer_prefix = 7;
-    world.scribe.catalog.known_prefixes = vec![KnownPrefix { cluster_id: "peer".to_owned(), prefix: 8, life: 0 }];
+    world.scribe.catalog.known_prefixes = vec![KnownPrefix { cluster_id: "peer".to_owned(), prefix: 8 }];
     world.scribe.row(partition(1, 1)).copy.as_mut().unwrap().producer_prefixes = vec![0, 7, 8, 9];
     world.round();
     assert!(!warns(&world.restore(&whole()).unwrap(), "producer ids"));
@@ -381,8 +383,7 @@ fn a_restore_of_a_mirrors_backup_into_its_owner_does_not_blame_the_mirror_for_th
 fn a_restore_warns_if_this_cluster_has_given_out_producer_ids_that_the_backup_may_have() {
     let mut world = World::new(3);
     let prefix = world.image().cluster.producer_prefix();
-    world.scribe.catalog.known_prefixes =
-        vec![KnownPrefix { cluster_id: "peer".to_owned(), prefix: prefix.into(), life: 0 }];
+    world.scribe.catalog.known_prefixes = vec![KnownPrefix { cluster_id: "peer".to_owned(), prefix: prefix.into() }];
     world.round();
     assert!(warns(&world.restore(&whole()).unwrap(), &format!("producer ids with prefix {prefix}")));
     assert!(world.image().cluster.producer_prefix() > prefix);

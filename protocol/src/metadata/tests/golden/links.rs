@@ -79,7 +79,7 @@ pub(super) fn chosen() -> ConfigChosen {
 }
 
 pub(super) fn known_prefix() -> KnownPrefix {
-    KnownPrefix { cluster: "east".to_owned(), prefix: 2_000, life: 300 }
+    KnownPrefix { cluster: "east".to_owned(), prefix: 2_000 }
 }
 
 pub(super) fn facts() -> [Fact; 8] {

@@ -1,13 +1,15 @@
 //! Sizes of facts, the chain hash, and a history whose image must never change.
 
 use super::{facts, ids, stored, topic};
-use crate::ids::BrokerId;
+use crate::ids::{BatchNo, BrokerId};
 use crate::limits::PARTITION_CHANGE_BYTES_MAX;
+use crate::metadata::backup::Tenure;
 use crate::metadata::batch::{MetadataBatch, chain};
 use crate::metadata::image::MetadataImage;
 use crate::metadata::record::*;
-use crate::metadata::snapshot::{decode, encode, image_hash};
+use crate::metadata::snapshot::{Restored, decode, encode, image_hash, records};
 use crate::testing::FactGen;
+use uuid::Uuid;
 
 fn changed(changes: Vec<PartitionChange>) -> usize {
     Fact::PartitionsChanged(PartitionsChanged { topic: topic(), changes }).encoded_len()
@@ -47,12 +49,12 @@ fn a_new_partition_costs_32_bytes_or_less() {
 fn the_computed_length_is_the_length_written() {
     let facts = facts();
     for fact in &facts {
-        let batch = MetadataBatch { base: crate::ids::BatchNo(300), facts: vec![fact.clone()] };
+        let batch = MetadataBatch { base: BatchNo(300), facts: vec![fact.clone()] };
         assert_eq!(batch.encoded_len(), batch.encode().len(), "{}", fact.name());
     }
     for count in [0, 127, 128, 20_000] {
         let fact = PartitionsChanged { topic: topic(), changes: vec![PartitionChange::default(); count] };
-        let batch = MetadataBatch { base: crate::ids::BatchNo(0), facts: vec![Fact::PartitionsChanged(fact)] };
+        let batch = MetadataBatch { base: BatchNo(0), facts: vec![Fact::PartitionsChanged(fact)] };
         assert_eq!(batch.encoded_len(), batch.encode().len(), "{count} changes");
     }
 }
@@ -89,7 +91,7 @@ fn write() -> Vec<u8> {
     let facts = (0..).map(|seed| FactGen::history(seed, 250)).find(rich).expect("some seed reaches it");
     let batches: Vec<Vec<u8>> = (0..)
         .zip(facts.chunks(7))
-        .map(|(base, facts)| MetadataBatch { base: crate::ids::BatchNo(base), facts: facts.to_vec() }.encode())
+        .map(|(base, facts)| MetadataBatch { base: BatchNo(base), facts: facts.to_vec() }.encode())
         .collect();
     let image = fold(&batches);
     let (chain_hash, image_hash, snapshot) = (image.chain_hash, image_hash(&image), encode(&image).concat());
@@ -109,4 +111,22 @@ fn an_old_history_always_folds_to_the_same_image() {
     assert_eq!(decode([&history.snapshot]).as_ref(), Ok(&image), "the old snapshot decodes");
     let partitions = image.topics.partition_count();
     assert!(partitions > 8 && image.brokers.iter().count() > 3, "{partitions} partitions are too few for this test");
+}
+
+/// The bytes are spelled out, so that no change of a golden file can hide that existing data directories would not open.
+#[test]
+fn a_log_and_a_snapshot_of_version_9_from_before_clusters_had_lives_are_read() {
+    let formed = ClusterFormed { cluster_id: Uuid::from_u128(1), incarnation: 1, metadata_version: 9 };
+    let image = fold(&[
+        MetadataBatch { base: BatchNo(0), facts: vec![Fact::ClusterFormed(formed)] }.encode(),
+        MetadataBatch { base: BatchNo(1), facts: vec![Fact::TenureBegan(Tenure { id: 7, after: BatchNo(1) })] }
+            .encode(),
+        b"\x02\x01\x2d\x01\x07\x04east\xd0\x0f".to_vec(),
+    ]);
+    assert_eq!(image.cluster.known_prefixes, [KnownPrefix { cluster: "east".to_owned(), prefix: 2_000 }]);
+    assert_eq!(image.cluster.life, 0);
+    assert!(!records(&image).any(|fact| matches!(fact, Restored::LifeRestored(_))));
+    let (snapshot, known) = (encode(&image).concat(), b"\x8b\x08\x01\x07\x04east\xd0\x0f".as_slice());
+    assert!(snapshot.windows(known.len()).any(|bytes| bytes == known));
+    assert_eq!(decode([&snapshot]), Ok(image));
 }
