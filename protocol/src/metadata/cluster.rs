@@ -12,7 +12,7 @@ pub struct ClusterImage {
     /// Identity. Nil before the cluster was formed.
     pub cluster_id: Uuid,
     /// Tells apart clusters that were formed with one id: the id of the tenure that wrote the first batch. It never changes. 0: the
-    /// cluster was formed below `metadata.version` 9.
+    /// program that formed the cluster knew no lives.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub life: u64,
     /// Incarnation, from 1. 0 before the cluster was formed.

@@ -123,11 +123,15 @@ impl ClusterImage {
         former.map(|prefix| self.own(prefix)).chain(self.known_prefixes.iter().cloned()).collect()
     }
 
+    /// Every prefix that producers here may have.
+    pub fn all_prefixes(&self) -> BTreeSet<KnownPrefix> {
+        self.other_prefixes().into_iter().chain([self.present_prefix()]).collect()
+    }
+
     /// Two clusters with one prefix, whose producers would meet if those with the prefixes `theirs` came here. Two that both sides know
     /// have met before.
     pub fn clash_with(&self, theirs: &[KnownPrefix]) -> Option<(KnownPrefix, KnownPrefix)> {
-        let mut ours = self.other_prefixes();
-        ours.insert(self.present_prefix());
+        let ours = self.all_prefixes();
         let clashes = |here: &KnownPrefix, there: &KnownPrefix| {
             here.prefix == there.prefix
                 && here.cluster != there.cluster

@@ -26,7 +26,7 @@ pub fn identity(image: &MetadataImage) -> Identity {
         is_kafka: false,
         producer_prefix: image.cluster.producer_prefix().into(),
         known_prefixes: image.cluster.other_prefixes().iter().map(Into::into).collect(),
-        life: image.cluster.life,
+        life: Some(image.cluster.life),
     }
 }
 

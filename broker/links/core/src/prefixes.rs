@@ -10,24 +10,38 @@ use protocol::metadata::record::KnownPrefix;
 use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{self as wire, ChangeLinkRequest};
 use protocol::rpc::pb::link::v1::Identity;
+use std::collections::BTreeSet;
 
 /// The prefixes that the producers of a cluster may have.
-fn named_by(identity: &Identity) -> Vec<KnownPrefix> {
+fn named_by(image: &MetadataImage, identity: &Identity) -> Vec<KnownPrefix> {
     let own = wire::KnownPrefix {
-        cluster_id: KnownPrefix::cluster_name(&identity.cluster_id, identity.life),
+        cluster_id: KnownPrefix::cluster_name(&identity.cluster_id, identity.life.unwrap_or(0)),
         prefix: identity.producer_prefix,
     };
-    links::named_prefixes(&own, &identity.known_prefixes)
+    let named = links::named_prefixes(&own, &identity.known_prefixes);
+    if identity.life.is_some() {
+        return named;
+    }
+    let ours = image.cluster.all_prefixes();
+    named.into_iter().flat_map(|one| meant_by(one, &ours)).collect()
+}
+
+/// Which of `ours` a program means that knows no lives, and so remembers its peers by their ids alone. Otherwise this cluster would
+/// take each of its own prefixes for a namesake's as soon as such a peer has learned it, and move on until none is left.
+fn meant_by(named: KnownPrefix, ours: &BTreeSet<KnownPrefix>) -> Vec<KnownPrefix> {
+    let is_meant = |known: &&KnownPrefix| known.prefix == named.prefix && known.cluster_id() == named.cluster;
+    let meant: Vec<_> = ours.iter().filter(is_meant).cloned().collect();
+    if meant.is_empty() { vec![named] } else { meant }
 }
 
 /// Two clusters with one prefix, whose producers a link to `peer` would bring together.
 pub(crate) fn clash(image: &MetadataImage, peer: &Identity) -> Option<(KnownPrefix, KnownPrefix)> {
-    image.cluster.clash_with(&named_by(peer))
+    image.cluster.clash_with(&named_by(image, peer))
 }
 
 /// Whether `peer` knows this cluster's id only as that of another cluster, with which it has then made its link.
 pub(crate) fn knows_only_namesake(image: &MetadataImage, peer: &Identity) -> bool {
-    let (own, named) = (image.cluster.present_prefix(), named_by(peer));
+    let (own, named) = (image.cluster.present_prefix(), named_by(image, peer));
     named.iter().any(|one| one.is_of_namesake(&own)) && named.iter().all(|one| one.cluster != own.cluster)
 }
 
@@ -38,7 +52,7 @@ pub(crate) fn may_be_incomplete(image: &MetadataImage, peer: &Identity) -> bool 
 
 /// The command, without its link, by which this cluster remembers what `peer` names, and leaves a prefix that another one has had.
 pub(crate) fn command(image: &MetadataImage, peer: &Identity) -> Option<ChangeLinkRequest> {
-    let (own, named) = (image.cluster.present_prefix(), named_by(peer));
+    let (own, named) = (image.cluster.present_prefix(), named_by(image, peer));
     let is_taken = named
         .iter()
         .chain(&image.cluster.known_prefixes)
@@ -101,6 +115,19 @@ mod tests {
             assert!(!is_refused(&rebuilt, &peer) && !is_refused(&peer, &rebuilt));
             assert!(!knows_only_namesake(&rebuilt.image, &inspect::identity(&peer.image)));
         }
+    }
+
+    #[test]
+    fn a_cluster_recognises_itself_at_a_peer_whose_program_knows_no_lives() {
+        let (mut one, mut peer) = (formed(1, 1), formed(2, 0));
+        link(&mut formed(1, 0), &mut peer);
+        let heard = Identity { life: None, ..inspect::identity(&peer.image) };
+        let prefix = one.image.cluster.producer_prefix();
+        let learning = command(&one.image, &heard).expect("it learns the peer's prefix");
+        one.note_prefixes(&learning);
+        assert_eq!(one.image.cluster.producer_prefix(), prefix);
+        assert!(command(&one.image, &heard).is_none() && clash(&one.image, &heard).is_none());
+        assert!(!knows_only_namesake(&one.image, &heard));
     }
 
     #[test]

@@ -93,7 +93,7 @@ pub enum Restored {
     PurgeRestored(PurgedTopic),
     /// A prefix of producer ids that the peer of a link, or a restored backup, has named.
     KnownPrefixRestored(KnownPrefix),
-    /// Only written for a cluster that was formed at `metadata.version` 9 or later.
+    /// Only written for a cluster that has a life.
     LifeRestored(LifeRestored),
 }
 
