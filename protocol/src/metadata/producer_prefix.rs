@@ -129,7 +129,7 @@ impl ClusterImage {
     }
 
     /// Two clusters with one prefix, whose producers would meet if those with the prefixes `theirs` came here. Two that both sides know
-    /// have met before.
+    /// have met before. Namesakes come last, because their clash is often harmless and must not hide another.
     pub fn clash_with(&self, theirs: &[KnownPrefix]) -> Option<(KnownPrefix, KnownPrefix)> {
         let ours = self.all_prefixes();
         let clashes = |here: &KnownPrefix, there: &KnownPrefix| {
@@ -137,7 +137,10 @@ impl ClusterImage {
                 && here.cluster != there.cluster
                 && !(theirs.contains(here) && ours.contains(there))
         };
-        ours.iter().find_map(|here| Some((here.clone(), theirs.iter().find(|there| clashes(here, there))?.clone())))
+        let pairs = ours.iter().flat_map(|here| theirs.iter().map(move |there| (here, there)));
+        let clashing = pairs.filter(|&(here, there)| clashes(here, there));
+        let (here, there) = clashing.min_by_key(|&(here, there)| here.is_of_namesake(there))?;
+        Some((here.clone(), there.clone()))
     }
 
     /// [`Self::producer_prefix`], as other clusters remember it.
@@ -265,6 +268,15 @@ mod tests {
         );
         assert!(new.cluster.len() <= PEER_CLUSTER_BYTES_MAX);
         assert!(new.is_of_namesake(&old) && !new.is_of_namesake(&new));
+    }
+
+    #[test]
+    fn a_clash_with_a_namesake_hides_no_other() {
+        let old = cluster(1, METADATA_VERSION_MAX);
+        let rebuilt = ClusterImage { life: 1, ..old.clone() };
+        let stranger = KnownPrefix { cluster: "far".to_owned(), prefix: old.producer_prefix() };
+        let found = rebuilt.clash_with(&[old.present_prefix(), stranger.clone()]);
+        assert_eq!(found, Some((rebuilt.present_prefix(), stranger)));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use protocol::limits::{KNOWN_PREFIXES_MAX, LINKS_MAX, PEER_CLUSTER_BYTES_MAX};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, PeerKind, Terms};
-use protocol::metadata::record::ConfigResource;
+use protocol::metadata::record::{ConfigResource, KnownPrefix};
 use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{LinkTerms, MirrorAccess};
 use protocol::rpc::pb::link::v1::{Catalog, Gap, Identity, InspectRequest, InspectResponse};
@@ -194,10 +194,11 @@ fn of_peer(image: &MetadataImage, terms: &Terms, peer: &Identity, allows_same_id
         Some((ours, theirs)) => (
             format!("prefix {}", ours.prefix),
             format!(
-                "the link can bring together producers of the clusters {} and {}{}, which may both have given out ids with this prefix. Before they use its topics, restart the producers of one, with new transactional ids",
+                "the link can bring together producers of the clusters {} and {}{}, which may both have given out ids with this prefix. {}, with new transactional ids",
                 shown(&ours.cluster),
                 shown(&theirs.cluster),
-                ours.caveat(&theirs)
+                ours.caveat(&theirs),
+                remedy(&ours, &theirs)
             ),
         ),
         None if prefixes::may_be_incomplete(image, peer) => (
@@ -214,6 +215,14 @@ fn of_peer(image: &MetadataImage, terms: &Terms, peer: &Identity, allows_same_id
         return Some(blocking("producer-ids", &subject, format!("{message}, {cost}")));
     }
     Some(warning("producer-ids", &subject, message))
+}
+
+fn remedy(ours: &KnownPrefix, theirs: &KnownPrefix) -> &'static str {
+    if ours.is_of_namesake(theirs) {
+        "That is harmless if no producer has started in the rebuilt one by the time the link copies. Otherwise restart those that have, before they use its topics"
+    } else {
+        "Before they use its topics, restart the producers of one"
+    }
 }
 
 fn judge_catalog(
@@ -347,7 +356,6 @@ mod tests {
 
     #[test]
     fn a_refusal_says_that_a_restored_prefix_of_unknown_origin_may_be_the_peers_own() {
-        use protocol::metadata::record::KnownPrefix;
         let (source, mut mirror) = (source(), Cluster::new(2));
         let prefix = source.image.cluster.producer_prefix();
         mirror.image.cluster.known_prefixes =
@@ -360,8 +368,19 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_tells_a_rebuilt_cluster_when_the_flag_is_safe() {
+        let (mut source, mut mirror) = (source(), Cluster::new(2));
+        source.image.cluster.known_prefixes = vec![mirror.image.cluster.present_prefix()];
+        mirror.image.cluster.life = 1;
+        let refusal =
+            judge(&mirror.image, &request("new", false), &inspected(&source, "new")).expect_err("it is a namesake");
+        for text in ["was rebuilt", "harmless if no producer", "--allow-same-producer-ids"] {
+            assert!(refusal.message.contains(text), "{refusal}");
+        }
+    }
+
+    #[test]
     fn a_cluster_that_has_no_room_for_more_prefixes_is_not_linked_unless_that_is_accepted() {
-        use protocol::metadata::record::KnownPrefix;
         for full in [0, 1] {
             let mut clusters = [source(), Cluster::new(2)];
             let known = (1..).map(|prefix| KnownPrefix { cluster: "far".to_owned(), prefix });

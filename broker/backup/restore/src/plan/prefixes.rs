@@ -49,17 +49,19 @@ fn has_lived_through(draft: &Draft<'_>, found: &Found) -> bool {
 }
 
 pub(super) fn warn_of_clash(draft: &mut Draft<'_>, found: &Found, brought: &[KnownPrefix]) {
-    let mut brought = brought.to_vec();
-    if has_same_id(draft, found) && !has_lived_through(draft, found) {
-        // The warning below covers these, also if neither cluster has a life.
-        brought.retain(|known| known.cluster != found.archive.history().cluster_id);
+    // This needs no lives, which clusters of release 0.3 lack.
+    let may_be_rebuilt = has_same_id(draft, found) && !has_lived_through(draft, found);
+    if may_be_rebuilt {
         draft.report.warn(
             "if this cluster was rebuilt with the id of the backed-up one, both may have given out the same producer ids, so records \
              can pass for retries and be lost; once the restore has begun, restart the producers that have started in this one, with \
              new transactional ids, before they use the restored topics",
         );
     }
-    let Some((ours, theirs)) = draft.image.cluster.clash_with(&brought) else { return };
+    let Some((ours, theirs)) = draft.image.cluster.clash_with(brought) else { return };
+    if may_be_rebuilt && ours.is_of_namesake(&theirs) && ours.cluster_id() == found.archive.history().cluster_id {
+        return;
+    }
     draft.report.warn(&format!(
         "the clusters {} and {}{} may both have given out producer ids with prefix {}, so records can pass for retries and be lost; once \
          the restore has begun, restart the producers that have started in the first, with new transactional ids, before they use \
