@@ -144,6 +144,13 @@ pub const PREFETCH_AHEAD_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Readers that keep up are a few batches behind at most.
 pub const WRITTEN_TAIL_BYTES: u64 = 4 * 1024 * 1024;
 
+/// A file counts as being written for this long after its last write, ms. Linux writes dirty pages back in about half that time.
+pub const FILE_QUIET_AFTER_MS: u64 = 60_000;
+
+/// Shortest time between two passes of a scrubber that read past the page cache, ms. A node with few records would otherwise keep its
+/// disk busy all the time.
+pub const SCRUB_DISK_EVERY_MS: u64 = 3_600_000;
+
 /// A file's name counts as cached for this long after its last use, ms. The kernel evicts the names that were used longest ago.
 pub const RECENT_NAME_MS: u64 = 30_000;
 

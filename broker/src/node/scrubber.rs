@@ -6,6 +6,7 @@
 
 use futures_util::future::join_all;
 use log::data_dir::DataDir;
+use log::limits::SCRUB_DISK_EVERY_MS;
 use log::{Damage, Flaw, LogError, Patch, Scrub, Scrubbed, StateFile};
 use protocol::ids::{BrokerId, TopicPartition};
 use std::sync::Arc;
@@ -78,7 +79,7 @@ pub(super) fn start(
 
 impl Scrubber {
     async fn scrub_all(&self) {
-        let mut seed = None;
+        let (mut seed, mut disk_due) = (None, 0);
         loop {
             sleep(Duration::from_millis(SCRUB_PAUSE_MS)).await;
             let mut partitions = Vec::new();
@@ -88,9 +89,13 @@ impl Scrubber {
             // A broker that never runs for a whole pass still gets to all its logs in time.
             let first = *seed.get_or_insert_with(machine::random) % partitions.len().max(1) as u64;
             partitions.rotate_left(first as usize);
+            let reads_disk = clock::now() >= disk_due;
+            if reads_disk {
+                disk_due = clock::now() + SCRUB_DISK_EVERY_MS;
+            }
             let mut credit = 0;
             for some in partitions.chunks((SCRUB_BURST_BYTES / SCRUB_STEP_BYTES_MIN) as usize) {
-                self.scrub_logs(some, &mut credit).await;
+                self.scrub_logs(some, reads_disk, &mut credit).await;
             }
         }
     }
@@ -101,7 +106,7 @@ impl Scrubber {
         loop {
             sleep(Duration::from_millis(SCRUB_PAUSE_MS)).await;
             for (at, count) in self.known.unlisted() {
-                if self.known.has_room() && self.scrub_log(at, None, &mut credit).await {
+                if self.known.has_room() && self.scrub_log(at, None, true, &mut credit).await {
                     self.known.note_searched(at, count);
                 }
             }
@@ -109,13 +114,13 @@ impl Scrubber {
     }
 
     /// Asks for small logs together, because waking a shard for each would cost more than reading it.
-    async fn scrub_logs(&self, logs: &[TopicPartition], credit: &mut u64) {
+    async fn scrub_logs(&self, logs: &[TopicPartition], reads_disk: bool, credit: &mut u64) {
         let small = |at| async move { self.first_scrub(at).await.filter(|it| it.bytes_left() <= SCRUB_STEP_BYTES_MIN) };
         let firsts = join_all(logs.iter().copied().map(small)).await;
         // They may wait for one pause, but not for a large log.
         let fresh_until = clock::now() + 2 * SCRUB_RATE_POLL_MS;
         for (at, first) in logs.iter().zip(firsts) {
-            self.scrub_log(*at, first.filter(|_| clock::now() < fresh_until), credit).await;
+            self.scrub_log(*at, first.filter(|_| clock::now() < fresh_until), reads_disk, credit).await;
         }
     }
 
@@ -124,7 +129,13 @@ impl Scrubber {
     }
 
     /// Returns whether it has checked the whole log, or the log is gone.
-    async fn scrub_log(&self, at: TopicPartition, mut first: Option<Scrub>, credit: &mut u64) -> bool {
+    async fn scrub_log(
+        &self,
+        at: TopicPartition,
+        mut first: Option<Scrub>,
+        reads_disk: bool,
+        credit: &mut u64,
+    ) -> bool {
         // A log that grows faster than it is read must not keep the others from their turn.
         let (mut from, mut end, mut is_whole) = (0, u64::MAX, true);
         while from < end {
@@ -132,6 +143,9 @@ impl Scrubber {
             let answer = if first.is_some() { Some(first.take()) } else { self.shards.of(at).repair(order).await };
             let Some(next) = answer else { return false };
             let Some(mut scrub) = next else { break };
+            if !reads_disk {
+                scrub.read_through_cache();
+            }
             (from, end) = (scrub.end_offset(), end.min(scrub.log_end()));
             while !scrub.is_done() {
                 self.pay_for(SCRUB_STEP_BYTES_MIN, credit).await;

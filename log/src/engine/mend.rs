@@ -95,7 +95,7 @@ impl WrittenPatch {
         !self.is_finalized
     }
 
-    /// Waits for the disk. If that refuses the patch, readers may still get it from the page cache, but scrubs find the damage again.
+    /// Waits for the disk. If that refuses the patch, readers may still get it from the page cache, but a scrub of the disk finds the damage again.
     pub fn sync(self) -> Result<(), LogError> {
         self.file.sync().map_err(LogError::io("sync", &self.path))
     }

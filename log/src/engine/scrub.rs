@@ -4,6 +4,7 @@
 //! after its segment was truncated, replaced or deleted. What it finds counts only if [`Log::has`] says so afterwards.
 //!
 //! It reads headers and batches from the disk. The page cache would hide a bad sector, and damage under a patch whose write-back has failed.
+//! But an append waits for such a read of its file, so a segment that is being written is read through the cache.
 
 use std::io;
 use std::path::PathBuf;
@@ -38,8 +39,19 @@ pub struct Scrub {
     position: u64,
     /// It does not [go back](Self::resume) to a flaw before this byte.
     resumes_from: u64,
-    /// Damage was found here before, perhaps by a reader.
-    is_second_look: bool,
+    /// When the scrub began. A truncation can open the segment again.
+    was_finalized: bool,
+    source: Source,
+}
+
+/// Where a scrub gets its bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Cache,
+    /// The cache, while the segment is being written.
+    Disk,
+    /// For a second look at damage, which a reader may have found in the cache.
+    Both,
 }
 
 /// The result of one step.
@@ -59,12 +71,12 @@ impl Log {
 
     /// Begins where damage was found. None if that is not in a segment which the log still has.
     ///
-    /// Its steps also check the page cache, which may be all that is damaged. One that finds nothing syncs the segment.
+    /// Its steps check the disk, even under appends, and the page cache too. One that finds nothing syncs the segment.
     pub fn scrub_around(&self, damage: &Damage) -> Option<Scrub> {
         let base = segment_base(damage.file.file_name()?.to_str()?, "log")?;
         // A wrong chain hash is reported at the end of its stretch.
         let scrub = self.scrub_segment(base, damage.position.saturating_sub(1))?;
-        Some(Scrub { is_second_look: true, ..scrub })
+        Some(Scrub { source: Source::Both, ..scrub })
     }
 
     fn scrub_segment(&self, base: u64, position: u64) -> Option<Scrub> {
@@ -91,12 +103,18 @@ impl Log {
             checks_header: is_finalized && position < SEGMENT_HEADER_BYTES,
             position,
             resumes_from: 0,
-            is_second_look: false,
+            was_finalized: is_finalized,
+            source: Source::Disk,
         })
     }
 }
 
 impl Scrub {
+    /// Spares the disk whatever the page cache has.
+    pub fn read_through_cache(&mut self) {
+        self.source = Source::Cache;
+    }
+
     /// The offset after its segment.
     pub fn end_offset(&self) -> u64 {
         self.mark.next
@@ -121,7 +139,7 @@ impl Scrub {
         let place = outdated.damage.position;
         match fresh {
             Some(fresh) if place >= self.resumes_from => {
-                *self = Self { resumes_from: place + 1, is_second_look: false, ..fresh }
+                *self = Self { resumes_from: place + 1, source: self.source, ..fresh }
             }
             Some(_) => {}
             None => self.position = self.mark.end,
@@ -132,7 +150,7 @@ impl Scrub {
     /// [fatal](LogError::is_fatal) ones after [`Log::scrub_around`].
     pub fn step(&mut self) -> Result<Scrubbed, LogError> {
         let scrubbed = self.read_next()?;
-        if self.is_second_look && scrubbed.flaw.is_none() {
+        if self.source == Source::Both && scrubbed.flaw.is_none() {
             // A killed process may have left a patch that a power failure would undo.
             let path = segment_path(&self.dir, self.identity.base);
             if let Some(file) = if_exists(self.storage.open(&path)).map_err(LogError::read(&path))? {
@@ -143,11 +161,20 @@ impl Scrub {
     }
 
     fn read(&self, file: &dyn StorageFile, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        if self.source == Source::Cache || (self.source == Source::Disk && self.would_delay_appends(file)) {
+            return file.read_new(position, len);
+        }
         let bytes = file.read_from_disk(position, len)?;
-        if self.is_second_look && file.read_new(position, len)? != bytes {
+        if self.source == Source::Both && file.read_new(position, len)? != bytes {
             return Err(io::Error::other("the page cache and the disk have different bytes"));
         }
         Ok(bytes)
+    }
+
+    /// Asked before each read, because an idle log can wake up during a scrub.
+    fn would_delay_appends(&self, file: &dyn StorageFile) -> bool {
+        let is_closed = self.was_finalized && self.log.upgrade().is_some_and(|log| log.is_current(self.generation));
+        !is_closed && file.is_being_written()
     }
 
     fn read_next(&mut self) -> Result<Scrubbed, LogError> {

@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -18,7 +18,9 @@ use rustix::io::{Errno, ReadWriteFlags};
 
 use super::recent_names::RecentNames;
 use super::{DirEntry, Shortage, Storage, StorageFile, StorageLock, if_exists, write_zeros};
-use crate::limits::{CACHE_PROBE_BYTES, DESCRIPTOR_PAUSE_MS, DESCRIPTOR_TRIES, PAGE_BYTES, WRITTEN_TAIL_BYTES};
+use crate::limits::{
+    CACHE_PROBE_BYTES, DESCRIPTOR_PAUSE_MS, DESCRIPTOR_TRIES, FILE_QUIET_AFTER_MS, PAGE_BYTES, WRITTEN_TAIL_BYTES,
+};
 
 /// Storage on the real file system, confined to one root directory.
 #[derive(Debug, Clone)]
@@ -416,6 +418,13 @@ impl StorageFile for RealFile {
         }
     }
 
+    fn is_being_written(&self) -> bool {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let written = self.with(|fd| Ok(u64::try_from(fs::fstat(fd)?.st_mtime).unwrap_or(0)));
+        // The time of an old write can lie ahead, if the clock has been set back since.
+        written.is_ok_and(|at| at.abs_diff(now) < FILE_QUIET_AFTER_MS / 1_000)
+    }
+
     fn sync(&self) -> io::Result<()> {
         let covered = self.changes.load(Ordering::SeqCst);
         // A closed file has nothing to sync, and is not opened for it.
@@ -536,6 +545,20 @@ mod tests {
             assert_eq!(file.read_from_disk(at as u64, len).expect("read"), expected, "{len} bytes at {at}");
         }
         file.write_at(1, b"odd").expect("later calls need no alignment");
+    }
+
+    #[test]
+    fn a_file_is_being_written_for_a_while_after_a_write_through_any_handle() {
+        let temp = tempfile::tempdir().expect("temporary directory");
+        let (storage, path) = (FileStorage::new(temp.path()), temp.path().join("file"));
+        let (writer, reader) = (storage.create(&path).expect("create"), storage.open(&path).expect("open"));
+        let (now, long) = (SystemTime::now(), Duration::from_millis(10 * FILE_QUIET_AFTER_MS));
+        for time in [now - long, now + long] {
+            std::fs::File::open(&path).and_then(|file| file.set_modified(time)).expect("set the time");
+            assert!(!reader.is_being_written());
+            writer.write_at(0, b"new").expect("write");
+            assert!(reader.is_being_written());
+        }
     }
 
     /// The bytes that this thread fetches from block devices for some work. None if the kernel does not count them.

@@ -509,6 +509,11 @@ impl StorageFile for MemFile {
         Ok(out)
     }
 
+    /// This disk has no clock, so a file is being written until it is synced.
+    fn is_being_written(&self) -> bool {
+        self.inode.lock().has_pending()
+    }
+
     fn sync(&self) -> io::Result<()> {
         if self.closed.load(Ordering::Relaxed) {
             return Ok(());

@@ -120,8 +120,14 @@ pub trait StorageFile: Send + Sync + Debug {
     }
     /// As [`StorageFile::read_new`], but past the page cache, which goes on serving bytes whose sync has failed or whose sector has gone
     /// bad. Unsynced writes to the range are sent to the disk first, without becoming durable. The cache keeps what it has.
+    ///
+    /// Writes to the file may have to wait for it, and so do all other calls on this handle. Open one for the purpose.
     fn read_from_disk(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
         self.read_new(position, len)
+    }
+    /// Whether any process has written to the file lately, so that [`StorageFile::read_from_disk`] would probably hold it up.
+    fn is_being_written(&self) -> bool {
+        false
     }
     /// Makes contents and length durable (fdatasync). Never repeat it after an error: Linux has marked the lost pages
     /// as clean, and the next call succeeds without writing them.

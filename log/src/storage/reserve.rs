@@ -186,6 +186,7 @@ impl StorageFile for ReservedFile {
         read_new(position: u64, len: usize) -> io::Result<Vec<u8>>;
         is_cached(range: std::ops::Range<u64>) -> bool;
         read_from_disk(position: u64, len: usize) -> io::Result<Vec<u8>>;
+        is_being_written() -> bool;
         sync() -> io::Result<()>;
         set_len(len: u64) -> io::Result<()>;
         preallocate(len: u64) -> io::Result<()>;

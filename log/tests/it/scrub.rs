@@ -163,14 +163,38 @@ fn a_patch_whose_sync_has_failed_does_not_hide_the_damage_from_the_next_process(
 }
 
 #[test]
-fn a_regular_scrub_finds_damage_under_a_cached_patch_in_closed_and_open_segments() {
+fn a_regular_scrub_finds_damage_under_a_cached_patch_in_closed_and_idle_segments() {
     for (segment_bytes, position) in [(40_000, 20), (40_000, 9_000), (1 << 20, 9_000)] {
         let (disk, mut log, flaw) = restarted_with_cached_patch(segment_bytes, position, true);
+        // The start has written the header of the open segment again.
+        disk.open(&flaw.damage.file).and_then(|file| file.sync()).expect("sync");
         let [again]: [Flaw; 1] = flaws(&log).try_into().expect("one flaw");
         assert_eq!(again.needs(), flaw.needs());
         mend(&mut log, &again, &written(40_000, 0).1);
         assert_sound_after_power_failure(&disk, log);
     }
+}
+
+#[test]
+fn only_a_second_look_reads_the_disk_under_appends_that_began_during_the_scrub() {
+    // The smaller size closes the first segment, and the truncation opens it again.
+    for segment_bytes in [1 << 20, 100_000] {
+        let (disk, mut log, flaw) = restarted_with_cached_patch(segment_bytes, 9_000, true);
+        disk.open(&flaw.damage.file).and_then(|file| file.sync()).expect("sync");
+        let scrub = log.scrub(0).expect("it has records");
+        let end = log.truncate(scrub.end_offset() - 1).expect("truncate");
+        log.append(end, &batch(end, 1, 1, 1, 7)).expect("append");
+        assert!(finish(scrub).iter().all(|found| found.needs() != flaw.needs()));
+        assert!(look_again(&log, &flaw).expect("step").is_some());
+    }
+}
+
+#[test]
+fn a_scrub_through_the_cache_does_not_read_the_disk() {
+    let (_disk, log, _) = restarted_with_cached_patch(40_000, 9_000, true);
+    let mut scrub = log.scrub(0).expect("it has records");
+    scrub.read_through_cache();
+    assert!(finish(scrub).is_empty());
 }
 
 #[test]

@@ -79,6 +79,10 @@ impl Inode {
         self.seen.len() as u64
     }
 
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     pub(super) fn change(&mut self, op: FileOp) {
         apply(Arc::make_mut(&mut self.seen), &op);
         self.pending.push(op);

@@ -153,6 +153,10 @@ impl StorageFile for Hangable<dyn StorageFile> {
         self.real.read_from_disk(position, len)
     }
 
+    fn is_being_written(&self) -> bool {
+        self.real.is_being_written()
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.real.set_len(len)
     }
