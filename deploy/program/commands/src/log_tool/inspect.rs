@@ -3,6 +3,7 @@
 
 use super::overlay::Overlay;
 use bytes::Bytes;
+use log::storage::Storage;
 use log::storage::file::FileStorage;
 use log::{Damage, Journal, JournalConfig, Log, LogConfig, LogError, Recovery, Verify};
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
@@ -40,8 +41,12 @@ pub(super) struct Summary {
 /// Opens the log in `dir` without changing it. After a power failure, the last records may only be in the flush journal of the data directory;
 /// they are included.
 pub fn open(dir: &Path) -> Result<(Log, Recovery), LogError> {
+    open_with(dir, Overlay::new)
+}
+
+fn open_with(dir: &Path, new_overlay: fn(Arc<dyn Storage>) -> Overlay) -> Result<(Log, Recovery), LogError> {
     let root = dir.ancestors().last().unwrap_or(dir);
-    let overlay = || Arc::new(Overlay::new(Arc::new(FileStorage::new(root))));
+    let overlay = || Arc::new(new_overlay(Arc::new(FileStorage::new(root))));
     let config =
         || LogConfig { max_batch_bytes: MAX_BATCH_BYTES_CEILING, verify: Verify::Everything, ..LogConfig::default() };
     let data_dir = dir.parent().filter(|parent| parent.ends_with("partitions")).and_then(Path::parent);
@@ -113,7 +118,7 @@ fn confirmed(mut read: impl FnMut() -> Result<(Summary, Option<LogError>), LogEr
     })
 }
 
-/// Reads the log once, up to the first damage.
+/// Reads the log through the page cache and then from the disk, up to the first damage.
 fn read(dir: &Path) -> Result<(Summary, Option<LogError>), LogError> {
     let mut summary = Summary { log: dir.to_path_buf(), ..Summary::default() };
     let (log, recovery) = match open(dir) {
@@ -134,7 +139,9 @@ fn read(dir: &Path) -> Result<(Summary, Option<LogError>), LogError> {
         summary.bytes += batch.len() as u64;
         true
     });
-    match outcome {
+    // It holds a descriptor for each file.
+    drop(log);
+    match outcome.and_then(|()| open_with(dir, Overlay::past_cache).map(drop)) {
         Ok(()) => Ok((summary, None)),
         Err(damage @ LogError::Damaged(_)) => Ok((summary, Some(damage))),
         Err(error) => Err(error),
@@ -194,7 +201,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a temporary directory");
         let path = root.path().join("partitions").join("one");
         std::fs::create_dir(root.path().join("partitions")).expect("writable");
-        let storage: Arc<dyn log::storage::Storage> = Arc::new(FileStorage::new(root.path()));
+        let storage: Arc<dyn Storage> = Arc::new(FileStorage::new(root.path()));
         let sizes = JournalConfig { file_bytes: 8 * 1024, least_jobs: 1, ..JournalConfig::default() };
         let journal = Arc::new(Journal::new(storage.clone(), root.path(), sizes));
         assert!(journal.replay().expect("nothing there").is_none());

@@ -1,6 +1,7 @@
 //! A storage that reads files from disk, and keeps all changes in memory. With it, the recovery of a log can run without changing the log,
 //! even while a node writes to it.
 
+use log::limits::SCAN_CHUNK_BYTES;
 use log::storage::{DirEntry, Storage, StorageFile, StorageLock};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -12,9 +13,13 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct Overlay {
     base: Arc<dyn Storage>,
+    read: ReadAt,
     /// Files that were opened or created; None for removed ones.
     files: Mutex<BTreeMap<PathBuf, Option<Arc<OverlayFile>>>>,
 }
+
+/// How the files of the base are read. See [`StorageFile::read_at`].
+type ReadAt = fn(&dyn StorageFile, u64, &mut [u8]) -> io::Result<usize>;
 
 /// A file that is copied to memory when it is changed.
 #[derive(Debug)]
@@ -30,6 +35,7 @@ enum Contents {
 #[derive(Debug)]
 struct OpenFile {
     file: Arc<dyn StorageFile>,
+    read: ReadAt,
     len: u64,
     first_page: Vec<u8>,
 }
@@ -37,18 +43,35 @@ struct OpenFile {
 /// Size of the first page of a segment, which has the end marks.
 const FIRST_PAGE_BYTES: usize = 4096;
 
+/// Reads from the disk, unless the file is being written. The pieces are small, because a node's next append has to wait for one.
+fn read_past_cache(file: &dyn StorageFile, position: u64, out: &mut [u8]) -> io::Result<usize> {
+    let mut done = 0;
+    for piece in out.chunks_mut(SCAN_CHUNK_BYTES) {
+        let (at, len) = (position + done as u64, piece.len());
+        let bytes = if file.is_being_written() { file.read_new(at, len)? } else { file.read_from_disk(at, len)? };
+        piece[..bytes.len()].copy_from_slice(&bytes);
+        done += bytes.len();
+        if bytes.len() < len {
+            break;
+        }
+    }
+    Ok(done)
+}
+
 impl OpenFile {
-    fn new(file: Arc<dyn StorageFile>) -> io::Result<Self> {
+    fn new(file: Arc<dyn StorageFile>, read: ReadAt) -> io::Result<Self> {
         // The length is read after the first page, so that it covers everything that the end marks on that page refer to.
-        let first_page = log::storage::read_up_to(&*file, 0, FIRST_PAGE_BYTES)?;
+        let mut first_page = vec![0; FIRST_PAGE_BYTES];
+        let count = read(&*file, 0, &mut first_page)?;
+        first_page.truncate(count);
         let len = file.len()?.max(first_page.len() as u64);
-        Ok(Self { file, len, first_page })
+        Ok(Self { file, read, len, first_page })
     }
 
     fn read_at(&self, position: u64, out: &mut [u8]) -> io::Result<usize> {
         let wanted = out.len().min(self.len.saturating_sub(position) as usize);
         let first_page = self.first_page.get(position as usize..).unwrap_or_default();
-        let count = self.file.read_at(position, &mut out[..wanted])?;
+        let count = (self.read)(&*self.file, position, &mut out[..wanted])?;
         let known = first_page.len().min(wanted);
         out[..known].copy_from_slice(&first_page[..known]);
         Ok(count.max(known))
@@ -57,7 +80,12 @@ impl OpenFile {
 
 impl Overlay {
     pub(super) fn new(base: Arc<dyn Storage>) -> Self {
-        Self { base, files: Mutex::new(BTreeMap::new()) }
+        Self { base, read: |file, at, out| file.read_at(at, out), files: Mutex::new(BTreeMap::new()) }
+    }
+
+    /// One that shows what the disk has, where the page cache may have something else.
+    pub(super) fn past_cache(base: Arc<dyn Storage>) -> Self {
+        Self { read: read_past_cache, ..Self::new(base) }
     }
 
     fn opened(&self, path: &Path) -> io::Result<Arc<OverlayFile>> {
@@ -66,7 +94,7 @@ impl Overlay {
             Some(Some(file)) => Ok(file.clone()),
             Some(None) => Err(io::ErrorKind::NotFound.into()),
             None => {
-                let open = OpenFile::new(self.base.open(path)?)?;
+                let open = OpenFile::new(self.base.open(path)?, self.read)?;
                 let file = Arc::new(OverlayFile(Mutex::new(Contents::Unchanged(open))));
                 files.insert(path.to_path_buf(), Some(file.clone()));
                 Ok(file)
@@ -199,6 +227,25 @@ impl StorageFile for OverlayFile {
 mod tests {
     use super::*;
     use log::storage::file::FileStorage;
+    use log::storage::memory::{Call, Fault, MemStorage};
+
+    #[test]
+    fn the_disk_is_read_past_the_cache_unless_the_file_is_being_written() {
+        let (disk, path, len) = (MemStorage::new(), Path::new("/a"), SCAN_CHUNK_BYTES + 9);
+        let file = disk.create(path).expect("a new name");
+        file.write_at(0, &vec![1; len]).and_then(|()| file.sync()).expect("writable");
+        file.write_at(0, &vec![2; len]).expect("writable");
+        let shows = |overlay: fn(Arc<dyn Storage>) -> Overlay, byte: u8| {
+            let file = overlay(Arc::new(disk.clone())).open(path).expect("a file");
+            file.read_new(0, 2 * len).expect("readable") == vec![byte; len]
+        };
+        disk.set_hook(Some(Box::new(|_: &Call<'_>| Some(Fault::Fail(io::Error::other("the disk is dying"))))));
+        file.sync().expect_err("only the cache has the new bytes");
+        disk.set_hook(None);
+        assert!(shows(Overlay::new, 2) && shows(Overlay::past_cache, 1));
+        file.write_at(0, &[2]).expect("writable");
+        assert!(shows(Overlay::past_cache, 2));
+    }
 
     #[test]
     fn first_page_and_length_of_an_open_file_do_not_change() {
