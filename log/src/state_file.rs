@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{Damage, LogError};
 use crate::limits::{FORMAT_VERSION, MAX_STATE_FILE_BYTES};
-use crate::storage::{Storage, if_exists, read_up_to, remove_if_exists};
+use crate::storage::{ReadFn, Storage, if_exists, read_up_to, remove_if_exists};
 
 const MAGIC: [u8; 8] = *b"SEAWSTAT";
 /// Magic, version, payload length, checksum.
@@ -82,6 +82,15 @@ impl StateFile {
     /// Like [`StateFile::load`], but does not sync the directory, so an older record may reappear after a power failure.
     /// For callers that sync the directory themselves before they act on the record.
     pub fn read(&self) -> Result<Option<Vec<u8>>, LogError> {
+        self.read_with(read_up_to)
+    }
+
+    /// Checks that the disk has an intact record, if there is one, whatever the page cache has.
+    pub fn scrub_disk(&self) -> Result<(), LogError> {
+        self.read_with(|file, at, len| file.read_from_disk(at, len)).map(drop)
+    }
+
+    fn read_with(&self, read: ReadFn) -> Result<Option<Vec<u8>>, LogError> {
         let found = if_exists(self.storage.open(&self.path)).map_err(LogError::read(&self.path))?;
         let Some(file) = found else { return Ok(None) };
         let len = file.len().map_err(LogError::read(&self.path))?;
@@ -89,7 +98,7 @@ impl StateFile {
             let what = format!("state record of {len} bytes exceeds the limit of {MAX_STATE_FILE_BYTES}");
             return Err(Damage::new(&self.path, MAX_STATE_FILE_BYTES, what).into());
         }
-        let bytes = read_up_to(&*file, 0, len as usize).map_err(LogError::read(&self.path))?;
+        let bytes = read(&*file, 0, len as usize).map_err(LogError::read(&self.path))?;
         match decode(&bytes) {
             Ok(payload) => Ok(Some(payload.to_vec())),
             Err((position, what)) => Err(Damage::new(&self.path, position, what).into()),

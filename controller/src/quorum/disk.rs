@@ -9,7 +9,7 @@ use super::types::alias::{CommittedLeaderId, Entry, LogId, Payload};
 use crate::limits::{APPEND_BYTES_MAX, ENTRY_CACHE_BYTES, RAFT_FRAME_MAX, SCRUB_STEP_BYTES};
 use bytes::Bytes;
 use log::storage::{Storage, create_dir_durably};
-use log::{Damage, FlushJob, Flushed, HeadDropped, HeadJob, Log, LogConfig, LogError, Recovery, Verify};
+use log::{Damage, Flaw, FlushJob, Flushed, HeadDropped, HeadJob, Log, LogConfig, LogError, Recovery, Scrub, Verify};
 use openraft::entry::RaftEntry;
 use protocol::batch::{BatchBuilder, Compression, Limits, batches, records, stamp};
 use std::path::{Path, PathBuf};
@@ -247,6 +247,16 @@ impl Disk {
         }
         let entries = self.read_disk(from, end, SCRUB_STEP_BYTES)?;
         Ok(entries.last().map(|(entry, _)| entry.index() + 1))
+    }
+
+    /// The check of the first segment with entries from index `from` on. Run it without the lock, and [`Disk::judge`] what it finds.
+    pub(super) fn scrub_segment(&self, from: u64) -> Option<Scrub> {
+        self.log.scrub(from.max(self.first_index()))
+    }
+
+    /// Fails if the flaw is in entries that are still here. A start can do without the final mark in a header, so that does not count.
+    pub(super) fn judge(&self, flaw: Flaw) -> Result<(), LogError> {
+        if flaw.needs().is_some() && self.log.has(&flaw) { Err(flaw.damage.into()) } else { Ok(()) }
     }
 
     /// The job that makes the end mark durable, for use when nothing has been written for a while.

@@ -17,6 +17,7 @@ use super::voter_state::VoterState;
 use super::{forming, leadership, membership, pace, rejoin, settings};
 use crate::feed::Feed;
 use crate::limits::{DISK_RESERVE_BYTES, SNAPSHOT_CHECK, SNAPSHOT_LOG_BYTES};
+use log::limits::SCRUB_DISK_EVERY_MS;
 use log::resource_usage::ResourceUsage;
 use log::storage::Storage;
 use log::storage::reserve::{Reserve, ReservedStorage};
@@ -208,16 +209,22 @@ pub(super) fn open_snapshots(
     Ok(Arc::new(snapshots))
 }
 
-/// Regularly reads vote, log and snapshot back. Damage halts the controller with file and position.
+/// Regularly reads vote, log and snapshot back, and now and then past the page cache. Damage halts the controller with file and position.
 async fn scrub(store: LogStore, snapshots: Arc<SnapshotStore>, every: Duration, halt: Halt) {
     let mut turns = tokio::time::interval(every);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    turns.tick().await;
+    let mut disk_due = turns.tick().await;
     loop {
-        turns.tick().await;
+        let now = turns.tick().await;
+        let reads_disk = now >= disk_due;
+        if reads_disk {
+            disk_due = now + Duration::from_millis(SCRUB_DISK_EVERY_MS);
+        }
         let (store, snapshots, halt) = (store.clone(), Arc::clone(&snapshots), halt.clone());
         let checked = transport::machine::blocking(move || {
-            store.scrub().is_ok() && snapshots.scrub().map_err(|e| halt.now(&e)).is_ok()
+            let is_sound = |outcome: Result<(), LogError>| outcome.map_err(|e| halt.now(&e)).is_ok();
+            let is_disk_sound = || store.scrub_disk().is_ok() && is_sound(snapshots.scrub_disk());
+            store.scrub().is_ok() && is_sound(snapshots.scrub()) && (!reads_disk || is_disk_sound())
         });
         if !checked.await.unwrap_or(false) {
             return;

@@ -59,6 +59,23 @@ impl LogStore {
         Ok(())
     }
 
+    /// As [`LogStore::scrub`], but past the page cache, so the disk's lock is not held during the reads.
+    pub(crate) fn scrub_disk(&self) -> io::Result<()> {
+        let flusher = &self.flusher;
+        flusher.records.scrub_disk().map_err(|e| flusher.halt.now(&e))?;
+        let (mut from, mut end) = (0, u64::MAX);
+        while from < end {
+            let Some(mut scrub) = flusher.with(|disk| Ok(disk.scrub_segment(from)))? else { break };
+            (from, end) = (scrub.end_offset(), end.min(scrub.log_end()));
+            while !scrub.is_done() {
+                if let Some(flaw) = scrub.step().map_err(|e| flusher.halt.now(&e))?.flaw {
+                    flusher.with(|disk| disk.judge(flaw))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The last entry's id, and every entry from `from` on. This call blocks, so it must not run on an async thread.
     pub(super) fn tail(&self, from: u64) -> io::Result<(Option<LogId>, Vec<Entry>)> {
         self.flusher.with(|disk| Ok((disk.last_log_id()?, disk.read_all(from, u64::MAX)?)))

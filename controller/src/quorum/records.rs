@@ -108,6 +108,12 @@ impl Records {
         }
         Ok(())
     }
+
+    /// Checks them past the page cache. That needs no lock, since each file is always a whole record.
+    pub(super) fn scrub_disk(&self) -> Result<(), LogError> {
+        self.vote.scrub_disk()?;
+        self.marker.scrub_disk()
+    }
 }
 
 fn damaged(file: &StateFile, what: impl Into<String>) -> LogError {

@@ -7,7 +7,7 @@ use super::types::TypeConfig;
 use super::types::alias::LogId;
 use bytes::{BufMut, Bytes, BytesMut};
 use crc32c::crc32c;
-use log::storage::{Storage, create_dir_durably, read_up_to};
+use log::storage::{ReadFn, Storage, create_dir_durably, read_up_to};
 use log::{Damage, LogError, StateFile};
 use parking_lot::Mutex;
 use protocol::metadata::image::MetadataImage;
@@ -59,7 +59,7 @@ impl SnapshotStore {
         let store = Self { storage, dir: dir.to_owned(), current: Mutex::new(None), writing: Mutex::new(()) };
         let newest = store.names()?.pop();
         if let Some(name) = newest {
-            *store.current.lock() = Some(store.read(&dir.join(&name))?);
+            *store.current.lock() = Some(store.read(&dir.join(&name), read_up_to)?);
             // The process that renamed the file may have died before it synced the directory. The name must be durable
             // before entries are purged on the strength of this snapshot.
             store.storage.sync_dir(dir).map_err(io_error(dir, "sync directory"))?;
@@ -113,10 +113,19 @@ impl SnapshotStore {
     }
 
     pub(crate) fn scrub(&self) -> Result<(), LogError> {
+        self.scrub_with(read_up_to)
+    }
+
+    /// The same, past the page cache.
+    pub(crate) fn scrub_disk(&self) -> Result<(), LogError> {
+        self.scrub_with(|file, at, len| file.read_from_disk(at, len))
+    }
+
+    fn scrub_with(&self, read: ReadFn) -> Result<(), LogError> {
         let _no_writer = self.writing.lock();
         match self.last_log_id() {
             None => Ok(()),
-            at => self.read(&self.dir.join(name_of(at))).map(drop),
+            at => self.read(&self.dir.join(name_of(at)), read).map(drop),
         }
     }
 
@@ -131,12 +140,12 @@ impl SnapshotStore {
         file.sync().map_err(io_error(temporary, "sync"))
     }
 
-    fn read(&self, path: &Path) -> Result<Snapshot, LogError> {
+    fn read(&self, path: &Path, read: ReadFn) -> Result<Snapshot, LogError> {
         let damaged = |position: u64, what: &str| LogError::from(Damage::new(path, position, what));
         let file = self.storage.open(path).map_err(io_error(path, "open"))?;
         let len = file.len().map_err(io_error(path, "length"))?;
         let whole = usize::try_from(len).map_err(|_| damaged(0, "larger than memory"))?;
-        let bytes = Bytes::from(read_up_to(&*file, 0, whole).map_err(io_error(path, "read"))?);
+        let bytes = Bytes::from(read(&*file, 0, whole).map_err(io_error(path, "read"))?);
         let head = bytes.get(..HEAD_LEN).ok_or_else(|| damaged(len, "ends within its head"))?;
         if &head[..8] != MAGIC || crc32c(&head[..20]).to_le_bytes() != head[20..24] {
             return Err(damaged(0, "head does not match its checksum"));

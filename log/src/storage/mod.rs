@@ -147,6 +147,9 @@ pub trait StorageFile: Send + Sync + Debug {
     }
 }
 
+/// A way to read `len` bytes at a position: [`read_up_to`], or [`StorageFile::read_from_disk`].
+pub type ReadFn = fn(&dyn StorageFile, u64, usize) -> io::Result<Vec<u8>>;
+
 /// Reads `len` bytes, or fewer if the file ends before.
 pub fn read_up_to(file: &dyn StorageFile, position: u64, len: usize) -> io::Result<Vec<u8>> {
     file.read_new(position, len)

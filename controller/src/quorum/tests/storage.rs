@@ -414,6 +414,38 @@ async fn a_running_log_is_read_back_in_pieces_and_damage_is_noticed() {
     assert!(store.scrub().is_err());
 }
 
+/// Damages a byte on the disk, while the page cache keeps the right one.
+fn damage_under_cache(disk: &MemStorage, path: &Path, position: u64) {
+    let file = disk.open(path).expect("there");
+    let byte = file.read_new(position, 1).expect("readable");
+    disk.flip(path, position, 0).expect("there");
+    file.write_at(position, &byte).expect("writable");
+    disk.set_hook(Some(Box::new(|_| Some(Fault::Fail(std::io::Error::other("the disk is dying"))))));
+    file.sync().expect_err("the disk keeps the wrong byte");
+    disk.set_hook(None);
+}
+
+#[tokio::test]
+async fn damage_under_the_page_cache_is_noticed() {
+    for (name, position) in [("vote", 20), ("log/00000000000000000000.log", 4_160)] {
+        let disk = MemStorage::new();
+        let mut store = start(&disk);
+        store.save_vote(&vote(1)).await.expect("saved");
+        append(&mut store, (0..8).map(|index| entry(1, index))).await.expect("appended");
+        store.close().await.expect("closed");
+        let store = start(&disk);
+        assert!(store.scrub_disk().is_ok());
+        damage_under_cache(&disk, &dir().join(name), position);
+        assert!(store.scrub().is_ok() && store.scrub_disk().is_err(), "{name}");
+    }
+    let disk = MemStorage::new();
+    let store = open_snapshots(&disk).expect("empty");
+    store.store(snapshot(5)).expect("stored");
+    assert!(store.scrub_disk().is_ok());
+    damage_under_cache(&disk, &disk.files_below(Path::new("/snapshots")).expect("listed")[0], 30);
+    assert!(store.scrub().is_ok() && store.scrub_disk().is_err());
+}
+
 #[tokio::test]
 async fn a_flipped_term_is_never_believed_above_the_end_mark_either() {
     let disk = MemStorage::new();
