@@ -14,8 +14,10 @@ use super::world::World;
 use broker_engine::disk::damage::KnownDamage;
 use broker_engine::partition::end_of;
 use broker_replica::read::FetchQuery;
+use log::inspect::SegmentHeader;
 use log::storage::memory::MemStorage;
 use log::{Flaw, Log, Patch, Scrubbed};
+use protocol::batch::Header;
 use protocol::ids::{BrokerId, TopicPartition};
 use std::ops::Range;
 
@@ -103,18 +105,13 @@ impl World {
         // Otherwise the disk has been replaced.
         places.retain(|_| node.latent);
         for (at, flaw) in places {
-            let look = |log: &Log| {
-                let kept = log.start_offset()..=log.end_offset();
-                // Nobody mends bytes that have been deleted or truncated meanwhile.
-                let is_kept = flaw.needs().is_none_or(|(it, _)| kept.contains(&it.start) && kept.contains(&it.end));
-                log.scrub_around(&flaw.damage).filter(|_| is_kept)?.step().ok()
-            };
+            let look = |log: &Log| Some((log.scrub_around(&flaw.damage)?.step().ok()?, log.start_offset()));
             match self.read_log(id, at, look) {
                 None => waiting.push((at, flaw)),
-                Some(Some(Scrubbed { flaw: None, .. })) => {
+                Some(Some((Scrubbed { flaw: None, .. }, start))) => {
                     let what =
                         || format!("broker {id} forgets {}, which is mended only in the page cache", flaw.damage);
-                    holds(Law::DurableSurvives, is_on_disk(&self.nodes[&id].disk, &flaw), what)?;
+                    holds(Law::DurableSurvives, is_on_disk(&self.nodes[&id].disk, &flaw, start), what)?;
                 }
                 Some(_) => {}
             }
@@ -188,13 +185,27 @@ impl World {
     }
 }
 
-/// Whether a power failure would leave the place of a flaw as it reads now.
-fn is_on_disk(disk: &MemStorage, flaw: &Flaw) -> bool {
+/// Whether a power failure would leave the place of a flaw as it reads now. Nobody mends batches below the log's `start`.
+fn is_on_disk(disk: &MemStorage, flaw: &Flaw, start: u64) -> bool {
     let [from, header] = [flaw.damage.position, FIRST_BATCH_AT].map(|bytes| usize::try_from(bytes).unwrap_or(0));
     let len = flaw.needs().map_or(header, |(_, bytes)| bytes);
     let seen = disk.contents(&flaw.damage.file).unwrap_or_default();
     let durable = disk.durable_contents(&flaw.damage.file).unwrap_or_default();
-    seen.iter().zip(&durable).skip(from).take(len).all(|(seen, durable)| seen == durable)
+    let deleted = if flaw.needs().is_some() { bytes_below(&seen, from, start) } else { 0 };
+    seen.iter().zip(&durable).skip(from).take(len).skip(deleted).all(|(seen, durable)| seen == durable)
+}
+
+/// The size of a segment's batches from this position on that lie wholly below `offset`.
+fn bytes_below(segment: &[u8], from: usize, offset: u64) -> usize {
+    let (mut batches, mut size) = (segment.get(from..).unwrap_or_default().to_vec(), 0);
+    if let Some(header) = SegmentHeader::parse(segment) {
+        header.remove_salt(&mut batches);
+    }
+    let header_at = |at: usize| Header::parse(batches.get(at..)?).ok();
+    while let Some(header) = header_at(size).filter(|header| header.next_offset() <= offset) {
+        size += header.total_len();
+    }
+    size
 }
 
 fn first_unreadable(log: &Log) -> Option<u64> {
