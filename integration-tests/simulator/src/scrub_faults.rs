@@ -9,6 +9,7 @@ use super::sometimes::Sometimes;
 use super::twists::Twist;
 use super::world::World;
 use crate::random::Random;
+use log::inspect::SegmentHeader;
 use log::storage::memory::{self, Call, Hook, MemStorage, Op};
 use parking_lot::Mutex;
 use protocol::ids::{BrokerId, TopicPartition};
@@ -117,8 +118,15 @@ impl World {
         let places: Vec<_> = self.quorum.image.topics.replicas_on(id).filter_map(oldest_of).collect();
         let Some((at, path, size)) = self.rng.shuffled(&places).pop() else { return };
         let mut bytes = self.nodes[&id].disk.contents(&path).unwrap_or_default();
-        let position = usize::try_from(FIRST_BATCH_AT + self.rng.below(size)).unwrap_or(usize::MAX);
-        let Some(byte) = bytes.get_mut(position) else { return };
+        let position = FIRST_BATCH_AT + self.rng.below(size);
+        // Above the end mark, a flip may count as damage to the last write. Only a trial start shows that, and earlier damage would
+        // make it fail, although that may be mended before the real one.
+        let is_marked = SegmentHeader::parse(&bytes).is_some_and(|header| position < header.marked_end);
+        let starts = || self.process(id).is_some_and(|it| it.would_find(at, &self.nodes[&id].disk.fork()).is_ok());
+        if !is_marked && !starts() {
+            return;
+        }
+        let Some(byte) = bytes.get_mut(usize::try_from(position).unwrap_or(usize::MAX)) else { return };
         *byte ^= 1;
         if self.put_damage(id, at, &path, bytes) {
             self.trace.note(self.now, Some(id), format_args!("a bit has flipped in {}", path.display()));
@@ -130,14 +138,18 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::Plan;
-    use crate::runner::run_plan;
+    use log::storage::Storage;
+    use std::path::Path;
 
-    /// One seed in 25 has the twist, so a quarter of its runs is one seed in 100.
+    /// That runs get this far is checked over many seeds, by [`Sometimes::PowerFailedInPatch`].
     #[test]
-    fn the_power_fails_in_a_patch_in_a_quarter_of_the_runs_with_the_twist() {
-        let plans = (1..=2_000).map(Plan::of).filter(|plan| plan.twists.contains(&Twist::ScrubsFail)).take(8);
-        let tallies = plans.map(|plan| run_plan(plan, None).expect("the laws hold"));
-        assert_eq!(tallies.filter(|tally| tally.seen.contains_key(&Sometimes::PowerFailedInPatch)).take(2).count(), 2);
+    fn the_power_fails_after_the_write_of_a_patch_and_before_its_sync() {
+        let (disk, path, rng) = (MemStorage::new(), Path::new("/segment"), Arc::new(Mutex::new(Random::new(1))));
+        let fault = ScrubFault { kind: Kind::PowerFailure, rng, sprung: Arc::default() };
+        let file = disk.create(path).expect("a new name");
+        under(Some(&fault), &disk, || file.write_at(0, b"patch").and_then(|()| file.sync())).expect("nothing fails");
+        assert!(fault.sprung.load(Ordering::Relaxed));
+        assert_eq!(disk.contents(path).expect("a file"), b"patch");
+        assert!(disk.durable_contents(path).expect("a file").is_empty());
     }
 }
