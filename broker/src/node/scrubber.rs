@@ -282,9 +282,12 @@ impl Scrubber {
         if shard.repair(|reply| RepairOrder::Has(at, flaw.clone(), reply)).await != Some(true) {
             return Outcome::Outdated;
         }
-        let found = self.find_patch(at, flaw).await;
-        // If the disk refuses the patch and the broker stops, the next process need not wait for its scrubber to get here.
+        // The search can take minutes, in which health must not say that all is well.
         let is_news = self.known.note_unmended(at, damage);
+        let found = self.find_patch(at, flaw).await;
+        // Once the page cache has the patch, only this list tells the next process that the disk may lack it. Another loop may have
+        // taken the place off it meanwhile.
+        self.known.note_unmended(at, damage);
         self.save();
         let written = match found {
             Ok((patch, from)) => self.write_patch(at, patch).await.map(|()| from),

@@ -99,7 +99,7 @@ fn transactions(name: &str, condition: &Condition) -> Option<Finding> {
 
 fn damage(name: &str, condition: &Condition) -> Option<Finding> {
     Some(Finding {
-        why: format!("neither a replica nor the backup could mend {}", condition.unmended_damage.as_ref()?),
+        why: format!("neither a replica nor the backup has yet mended {}", condition.unmended_damage.as_ref()?),
         cost: "those records have one copy less, and cannot be read from this broker. If it needs them to find a \
                partition's producers, it neither leads nor follows there"
             .to_owned(),
