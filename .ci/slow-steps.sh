@@ -104,7 +104,7 @@ step_bench() {
 
 # What the step `backup` leaves out: refusals, damage, expiry, and failures of brokers and of the store.
 step_backup-faults() {
-  backup_cases oddities refusals renamed outage full-disk offline clone linked locked compacted damage
+  backup_cases oddities refusals renamed outage full-disk offline clone linked locked compacted damage flips
 }
 
 # Clients log in, and are refused what they may not do.

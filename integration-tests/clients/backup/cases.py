@@ -9,6 +9,7 @@ import costs
 import damage
 import disaster
 import faults
+import flips
 import linked
 import refusals
 import undoing
@@ -30,6 +31,7 @@ CHECKS: dict[str, Event] = {
     "locked": upkeep.locked,
     "compacted": upkeep.compacted,
     "damage": damage.run,
+    "flips": flips.run,
 }
 BENCHMARKS: dict[str, Event] = {"speed": costs.speed, "producers": costs.producers, "latency": costs.latency, "partitions": costs.partitions}
 

@@ -31,6 +31,10 @@ def place(message: Message) -> tuple[int, int]:
     return message.partition() or 0, message.offset() or 0
 
 
+def record_of(message: Message) -> Record:
+    return Record(message.key(), message.value(), message.timestamp()[1], message.headers())
+
+
 def create(cluster: Cluster, topic: str, *configs: str, partitions: int = PARTITIONS) -> None:
     cluster.command(f"topic create {topic} --partitions {partitions} {' '.join(f'--config {config}' for config in configs)}")
 
@@ -45,7 +49,7 @@ def same(what: str, found: Records, expected: Records) -> None:
 
 def read(cluster: Cluster, topic: str) -> Records:
     records = read_committed(cluster.client, [topic], cluster.patience)
-    return {place(it): Record(it.key(), it.value(), it.timestamp()[1], it.headers()) for it in records}
+    return {place(it): record_of(it) for it in records}
 
 
 class Ledger:
@@ -83,8 +87,10 @@ class Ledger:
 class Transfers(threading.Thread):
     """Moves money between accounts in different partitions. A record's key is the number of its transfer, and its value the amount."""
 
-    def __init__(self, cluster: Cluster, topic: str) -> None:
+    def __init__(self, cluster: Cluster, topic: str, value_bytes: int = 0) -> None:
         super().__init__(daemon=True)
+        # Amounts are padded with spaces to this size.
+        self.value_bytes = value_bytes
         self.topic, self.ledger = topic, Ledger(cluster, {"transactional.id": f"{topic}-teller"})
         self.ledger.producer.init_transactions(self.ledger.patience)
         # When each transfer's commit was acknowledged.
@@ -105,7 +111,8 @@ class Transfers(threading.Thread):
         producer.begin_transaction()
         # One after the other, so that most cuts meet a transfer of which only half is written.
         for partition, change in zip(random.sample(range(PARTITIONS), 2), (-amount, amount)):
-            self.ledger.send(self.topic, partition, b"%d" % change, b"%d" % number, [("transfer", b"%d" % number)])
+            value = (b"%d" % change).ljust(self.value_bytes)
+            self.ledger.send(self.topic, partition, value, b"%d" % number, [("transfer", b"%d" % number)])
             producer.flush(self.ledger.patience)
         if number % ABORTS_ONE_IN == 0:
             producer.abort_transaction(self.ledger.patience)
