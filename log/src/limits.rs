@@ -246,3 +246,7 @@ pub const DESCRIPTOR_PAUSE_MS: u64 = 10;
 /// How far beyond its base offset a salvage looks for a batch that shows the salt of a segment. That is far more than a segment has,
 /// even a compacted one, and only one random offset in 30,000 lies within it.
 pub const SALVAGE_SEGMENT_OFFSETS_MAX: u64 = 1 << 48;
+
+/// Steps of one search for the batches that were written, among those of several damaged copies. They take some milliseconds. Copies of
+/// one history need about one for each batch, and each step has a chance of 2^-64 that other batches have the same hash.
+pub const JOIN_STEPS_MAX: u32 = 1 << 20;

@@ -60,21 +60,22 @@ pub(super) async fn history(
     Some(History { epochs, high_watermark, basis })
 }
 
-/// Another broker's batches with these offsets, up to about `bytes`. None if it does not have them, or does not answer.
+/// Another broker's batches with these offsets, up to about `bytes`, as far as it has them and answers.
 pub(super) async fn read(
     peers: &Peers,
     broker: BrokerId,
     at: TopicPartition,
     (mut offsets, bytes): (Range<u64>, usize),
-) -> Option<Vec<u8>> {
+) -> Vec<u8> {
     let mut batches = Vec::new();
     while !offsets.is_empty() && batches.len() < bytes {
         let (topic_id, partition) = (topic_id_bytes(at.topic), at.partition);
         let request = ReadStoredRequest { topic_id, partition, from: offsets.start, upto: offsets.end };
         let call = |channel| async move { repair_client(channel).read_stored(request).await };
-        let part = peers.call(broker, REPAIR_READ_MS, call).await.ok()?.batches;
-        offsets.start = end_of(&part)?;
+        let Ok(ReadStoredResponse { batches: part }) = peers.call(broker, REPAIR_READ_MS, call).await else { break };
+        let Some(end) = end_of(&part) else { break };
+        offsets.start = end;
         batches.extend_from_slice(&part);
     }
-    Some(batches)
+    batches
 }

@@ -7,6 +7,7 @@
 use futures_util::future::join_all;
 use log::data_dir::DataDir;
 use log::limits::SCRUB_DISK_EVERY_MS;
+use log::storage::Storage;
 use log::{Damage, Flaw, LogError, Patch, Scrub, Scrubbed, StateFile};
 use protocol::ids::{BrokerId, TopicPartition};
 use std::sync::Arc;
@@ -36,6 +37,7 @@ struct Scrubber {
     images: Arc<Images>,
     shards: Shards,
     known: Arc<KnownDamage>,
+    storage: Arc<dyn Storage>,
     unmended: StateFile,
     peers: Peers,
     backups: Backups,
@@ -56,8 +58,8 @@ pub(super) fn start(
     if let Err(error) = known.load(&unmended) {
         tracing::error!(%error, "the list of damaged places is unreadable, so they have to be found again");
     }
-    let scrubber =
-        Scrubber { me, peers: Peers::new(images.clone(), dialer), images, shards, known, unmended, backups, halt };
+    let (peers, storage) = (Peers::new(images.clone(), dialer), data.storage().clone());
+    let scrubber = Scrubber { me, images, shards, known, storage, unmended, peers, backups, halt };
     let stop = handles.stop.clone();
     let running = async move {
         let urgent = join_all((0..URGENT_REPAIRS_MAX).map(|_| scrubber.serve_readers()));
@@ -329,17 +331,30 @@ impl Scrubber {
             let patch = flaw.patch(Vec::new()).ok_or("the segment or its index is gone")?;
             return Ok((patch, "memory".to_owned()));
         };
+        let remains = flaw.remains(&*self.storage).unwrap_or_else(|error| {
+            tracing::warn!(partition = %at, %error, "all batches of a damaged place have to come from elsewhere");
+            Vec::new()
+        });
+        let (mut copies, mut sources) = (Vec::new(), Vec::new());
+        let mut join = |batches: Vec<u8>, source: String| {
+            if batches.is_empty() {
+                return None;
+            }
+            copies.push(batches);
+            sources.push(source);
+            Some((flaw.join(&remains, &copies)?, sources.join(" and ")))
+        };
         let image = self.images.load();
         let hosts: Vec<BrokerId> = image.topics.partition(at).into_iter().flat_map(|state| state.hosts()).collect();
         for broker in hosts.into_iter().filter(|broker| *broker != self.me) {
             let batches = peer_repairs::read(&self.peers, broker, at, needs.clone()).await;
-            if let Some(patch) = batches.and_then(|batches| flaw.patch(batches)) {
-                return Ok((patch, format!("broker {broker}")));
+            if let Some(found) = join(batches, format!("broker {broker}")) {
+                return Ok(found);
             }
         }
         let reading = timeout(Duration::from_millis(REPAIR_FROM_BACKUP_MS), self.backups.stored_batches(at, needs));
-        let why = match reading.await.map(|read| read.map(|batches| flaw.patch(batches))) {
-            Ok(Ok(Some(patch))) => return Ok((patch, "the backup".to_owned())),
+        let why = match reading.await.map(|read| read.map(|batches| join(batches, "the backup".to_owned()))) {
+            Ok(Ok(Some(found))) => return Ok(found),
             Ok(Ok(None)) => "the backup does not have them either".to_owned(),
             Ok(Err(error)) => error.message,
             Err(_) => "the backup's store takes too long".to_owned(),

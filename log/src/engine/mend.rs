@@ -7,14 +7,16 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, Header, Limits, Origin};
 
 use super::Log;
+use super::join::{Gap, candidates};
 use super::shared::SharedLogState;
 use crate::error::{Damage, LogError};
 use crate::segment::{ChainPoint, Identity, chain_next, finalized_page, segment_path};
-use crate::storage::StorageFile;
+use crate::storage::{Storage, StorageFile, read_up_to};
 
 /// Damage that a [`crate::Scrub`] has found.
 #[derive(Debug, Clone)]
@@ -87,6 +89,21 @@ impl Flaw {
         starts.into_iter().for_each(|start| self.identity.salt.combine(&mut batches[start..]));
         Some(Patch { flaw: self.clone(), bytes: batches })
     }
+
+    /// What the file has in its place now, for [`Self::join`]. Waits for the disk.
+    pub fn remains(&self, storage: &dyn Storage) -> Result<Vec<u8>, LogError> {
+        let Place::Batches { from, to } = self.place else { return Ok(Vec::new()) };
+        let (path, len) = (&self.damage.file, (to.position - from.position) as usize);
+        storage.open(path).and_then(|file| read_up_to(&*file, from.position, len)).map_err(LogError::read(path))
+    }
+
+    /// Like [`Self::patch`], but each batch may come from any of the copies, or from the remains.
+    pub fn join(&self, remains: &[u8], copies: &[Vec<u8>]) -> Option<Patch> {
+        let Place::Batches { from, to } = self.place else { return None };
+        let gap = Gap { from, to, salt: self.identity.salt, is_compacted: self.identity.compacted.is_some() };
+        // The search may give up, which must not hide a copy that is whole.
+        copies.iter().find_map(|copy| self.patch(copy.clone())).or_else(|| self.patch(gap.join(remains, copies)?))
+    }
 }
 
 impl WrittenPatch {
@@ -113,6 +130,26 @@ impl Log {
             && segment.is_some_and(|(identity, end)| {
                 identity == flaw.identity && flaw.needs().map_or(end, |(offsets, _)| offsets.end) > self.start
             })
+    }
+
+    /// For a replica that is damaged, where [`Self::read_stored`] finds damage too: the batches with a right checksum, from the first
+    /// stretch that has any. No hash has confirmed them, so only [`Flaw::join`] can use them.
+    pub fn read_remains(&self, mut from: u64, upto: u64) -> Result<Bytes, LogError> {
+        self.shared.check()?;
+        let first = self.frozen.keys().next().copied().or(self.active.as_ref().map(|active| active.index.base));
+        while first.is_some_and(|first| first <= from) && from < upto.min(self.end) {
+            let segment = self.segment_at(from)?;
+            let to = segment.index.chain_point_after(from);
+            let Some(entry) = segment.index.floor(from).filter(|_| from < to.offset) else { break };
+            let read = read_up_to(&*segment.file, entry.position, (to.position - entry.position) as usize);
+            let stored = read.map_err(LogError::read(&segment.path))?;
+            let found = candidates(&stored, segment.identity.salt, &(from..to.offset.min(upto)));
+            if !found.is_empty() {
+                return Ok(found.into_iter().flat_map(|it| it.bytes).collect());
+            }
+            from = to.offset;
+        }
+        Ok(Bytes::new())
     }
 
     /// None if the log no longer [has](Self::has) the flaw. An error leaves the log usable.

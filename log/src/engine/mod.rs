@@ -12,6 +12,7 @@ pub(crate) mod config;
 mod dates;
 pub(crate) mod flush;
 pub(crate) mod head;
+mod join;
 mod loaded;
 pub(crate) mod mend;
 mod newest;

@@ -71,6 +71,29 @@ fn any_flipped_byte_is_found_and_mended_from_a_log_with_other_segments() {
 }
 
 #[test]
+fn three_logs_that_are_damaged_in_one_stretch_make_a_patch_together() {
+    let small = |offset| batch(offset, 1, 1, 100, 1);
+    let len = small(0).len() as u64;
+    for byte in 0..len {
+        let [(disk, mut log), (_, second), (_, third)] = [[1, 4], [1, 7], [4, 7]].map(|damaged: [u64; 2]| {
+            let disk = disk();
+            let (mut log, _) = open(&disk, config(40_000));
+            (0..30).for_each(|offset| log.append(offset, &small(offset)).expect("append"));
+            log.sync().expect("sync");
+            damaged.into_iter().for_each(|offset| flip(&disk, 0, HEADER_BYTES + offset * len + byte));
+            (disk, log)
+        });
+        let flaw = flaws(&log).remove(0);
+        let (offsets, remains) = (flaw.needs().expect("batches are damaged").0, flaw.remains(&disk).expect("read"));
+        let copies = [second, third].map(|it| it.read_remains(offsets.start, offsets.end).expect("read").to_vec());
+        assert!(flaw.join(&remains, &copies[..1]).is_none() && flaw.join(&[], &copies).is_none(), "byte {byte}");
+        let patch = flaw.join(&remains, &copies).unwrap_or_else(|| panic!("byte {byte} has no patch"));
+        log.mend(patch).expect("write").expect("the log is unchanged").sync().expect("sync");
+        assert_eq!(read_all(&log).concat(), (0..30).flat_map(small).collect::<Vec<u8>>(), "byte {byte}");
+    }
+}
+
+#[test]
 fn batches_of_another_history_make_no_patch() {
     let ((disk, log), (_, other)) = (written(40_000, 0), written(40_000, 1));
     flip(&disk, 0, 9_000);

@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::parts::Backups;
 
 impl Backups {
-    /// The batches with these offsets in the newest complete cut, up to about `bytes`.
+    /// The batches with these offsets in the newest complete cut, up to about `bytes`. Damage is an error only if it leaves none.
     pub async fn stored_batches(
         &self,
         at: TopicPartition,
@@ -28,6 +28,7 @@ impl Backups {
             let span = chosen.spans.get_mut(&at).ok_or_else(absent)?;
             *span = offsets.start..offsets.end.min(span.end);
             let (mut parts, mut batches) = (archive.records(&chosen, &[(at, 0)].into(), true), Vec::new());
+            let mut damage = None;
             while batches.len() < bytes
                 && let Some(part) = parts.next().await.transpose()?
             {
@@ -36,11 +37,14 @@ impl Backups {
                     Part::Skipped { cause, .. } => {
                         let Unreadable { error, suspect } = *cause;
                         backups.note_damage(&backup.store, backup.history, suspect);
-                        return Err(ApiError::from(error));
+                        damage = Some(ApiError::from(error));
                     }
                 }
             }
-            Ok(batches)
+            match damage {
+                Some(error) if batches.is_empty() => Err(error),
+                _ => Ok(batches),
+            }
         })
         .await
     }

@@ -31,7 +31,11 @@ impl<Io: CoreIo> ShardCore<Io> {
             RepairOrder::Mend(at, patch, reply) => reply.send(self.partitions.get_mut(&at)?.mend(patch)).ok(),
             RepairOrder::History(at, epoch, reply) => reply.send(self.partition(at)?.history(epoch)?).ok(),
             RepairOrder::Read(at, offsets, reply) => {
-                let read = self.partition(at)?.log().read_stored(offsets.start, REPAIR_READ_BYTES, offsets.end);
+                let log = self.partition(at)?.log();
+                let mut read = log.read_stored(offsets.start, REPAIR_READ_BYTES, offsets.end);
+                if matches!(read, Err(LogError::Damaged(_))) {
+                    read = log.read_remains(offsets.start, offsets.end);
+                }
                 // The read may have opened the file of an idle log, which housekeeping then closes again.
                 self.touched.insert(at);
                 // Asking for a repair here would make two damaged replicas ask each other without end.

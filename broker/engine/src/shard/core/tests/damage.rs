@@ -5,6 +5,7 @@ use super::recoveries::{noticed, recovered_image, reported};
 use super::*;
 use crate::disk::checkpoints::{Checkpoints, NoCheckpoints};
 use crate::disk::recovery::{recover, recover_keeping};
+use crate::mailbox::repair::RepairOrder;
 use crate::partition::notices::{Kind, Notice, of_last_writes};
 use crate::partition::recent_tails::RecentTails;
 use crate::partition::{damaged_logs, moved_logs, set_aside};
@@ -164,6 +165,35 @@ fn a_replica_whose_producers_stay_behind_damage_retires() {
     core.io.lent = None;
     core.finish_turn(late);
     assert!(is_retired(&core));
+}
+
+/// A leader with three batches in one stretch, the first of which is damaged. Returns the other two.
+fn leading_with_damage() -> (Core, Vec<u8>) {
+    let (disk, first) = (MemStorage::new(), at(10, 0));
+    let mut core = core(&disk);
+    let (mut log, _) = core.data.open_partition(first.topic.0, 0, LogConfig::default()).expect("a new log");
+    ["first", "second", "third"].into_iter().for_each(|value| append(&mut log, value));
+    let later = log.read(2, 1 << 20, u64::MAX, true).expect("a sound disk").to_vec();
+    log.close_clean().expect("a sound disk");
+    let mut registry = Registry::open(core.data.storage(), &core.data.registry_dir()).expect("formatted");
+    core.recovered = recover(&core.data, &mut registry, &NoCheckpoints, 1).expect("recovers").partitions;
+    core.local.insert(first, Local::Closed);
+    core.io.mends = true;
+    take(&mut core, image());
+    for id in [2, 1] {
+        change(&mut core, elect(id));
+    }
+    core.finish_turn(NOW);
+    damage(&core, &disk, "00000000000000000000.log", log::limits::SEGMENT_HEADER_BYTES + 65);
+    (core, later)
+}
+
+#[test]
+fn a_damaged_replica_sends_another_what_is_left_of_a_stretch() {
+    let (mut core, later) = leading_with_damage();
+    let (reply, mut answer) = tokio::sync::oneshot::channel();
+    core.on_repair_order(RepairOrder::Read(at(10, 0), 0..6, reply));
+    assert_eq!(answer.try_recv().expect("it answers"), later);
 }
 
 /// An earlier start has found the log damaged, and died.
