@@ -247,8 +247,8 @@ pub(crate) const LOSS_NOTED_MS: Millis = 86_400_000;
 
 /// How long reads may keep finding damage before the replica gives way to another, ms: enough to ask all replicas a few times.
 pub const REPAIR_PATIENCE_MS: u64 = 30_000;
-/// How long a replica without a role waits for a repair while no other can lead and one is away, ms. Brokers return minutes apart after a
-/// power failure, but a log cannot be salvaged until it is set aside.
+/// How long a replica waits for a search for a patch to end or, without a role, while no other can lead and one is away, ms. Brokers return
+/// minutes apart after a power failure, but a log cannot be salvaged until it is set aside.
 pub const REPAIR_PATIENCE_MS_MAX: u64 = 30 * 60_000;
 /// Damage that no read has found for this long is forgotten, ms: longer than the pause between two attempts to compact a log.
 pub const DAMAGE_FORGOTTEN_MS: u64 = 10 * 60_000;

@@ -238,6 +238,7 @@ impl Scrubber {
         loop {
             let (at, damage) = self.known.next_found().await;
             if self.look_at(at, &damage).await {
+                self.known.note_fruitless(at);
                 sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
             }
             self.known.done_with(at);

@@ -5,7 +5,8 @@ use parking_lot::Mutex;
 use protocol::ids::TopicPartition;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::common::v1::LogNotice;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 use std::path::Path;
 use tokio::sync::Notify;
@@ -29,8 +30,8 @@ type Stored = (Vec<Place>, Vec<TopicPartition>);
 pub struct KnownDamage {
     /// At most one for each partition. A reader that tries again reports the next.
     found: Mutex<VecDeque<Finding>>,
-    /// The partitions that are in `found`, or were taken from it and are not done.
-    reported: Mutex<BTreeSet<TopicPartition>>,
+    /// The partitions that are in `found`, or were taken from it and are not done. True until the search for a patch has ended.
+    reported: Mutex<BTreeMap<TopicPartition, bool>>,
     has_found: Notify,
     unmended: Mutex<VecDeque<Finding>>,
     /// The logs with damage for which `unmended` had no room, and how often that happened.
@@ -47,7 +48,8 @@ pub fn is_same_place(one: &Damage, other: &Damage) -> bool {
 
 impl KnownDamage {
     pub(crate) fn report(&self, at: TopicPartition, damage: &Damage) {
-        if self.reported.lock().insert(at) {
+        if let Entry::Vacant(entry) = self.reported.lock().entry(at) {
+            entry.insert(true);
             self.found.lock().push_back((at, damage.clone()));
             self.has_found.notify_one();
         }
@@ -62,6 +64,16 @@ impl KnownDamage {
                 None => self.has_found.notified().await,
             }
         }
+    }
+
+    /// Whether the search for a patch that a read has asked for is under way, or waits for its turn.
+    pub(crate) fn is_seeking(&self, at: TopicPartition) -> bool {
+        self.reported.lock().get(&at) == Some(&true)
+    }
+
+    /// That search has failed. Reads start no other until [`Self::done_with`].
+    pub fn note_fruitless(&self, at: TopicPartition) {
+        self.reported.lock().insert(at, false);
     }
 
     /// Call this after [`Self::next_found`], or the partition reports nothing more.
@@ -206,6 +218,20 @@ mod tests {
         assert_eq!(file.read().expect("a sound disk"), Some(golden));
         known.note_mended(&damage);
         assert_eq!(restart(known).summary(&image()), "");
+    }
+
+    #[test]
+    fn reads_do_not_prolong_a_search_that_has_failed() {
+        let (known, log) = (KnownDamage::default(), at(10, 2));
+        let seeks_after_read = || {
+            known.report(log, &Damage::new(Path::new("/0.log"), 99, "a wrong checksum"));
+            known.is_seeking(log)
+        };
+        assert!(!known.is_seeking(log) && seeks_after_read());
+        known.note_fruitless(log);
+        assert!(!seeks_after_read());
+        known.done_with(log);
+        assert!(!known.is_seeking(log) && seeks_after_read());
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Damage that a read has found. The broker gets time to mend it, and only then does the replica hear of it and give way.
-//! It does so by *retiring*: it takes no role any more, and its shard has it replaced.
+//! It does so by *retiring*: it takes no role any more, and its shard has it replaced. It waits for the end of a search that is
+//! under way: all replicas may have the same damage, and then only a backup can help, however slow it is.
 //!
 //! A rewind or a rebuild of the producers cannot go on without the damaged batch, so its replica has no role until that is mended.
 
@@ -25,8 +26,8 @@ pub(super) struct RepairWait {
 }
 
 impl RepairWait {
-    fn is_over(&self, now: Millis) -> bool {
-        now >= (self.peer_awaited + REPAIR_PATIENCE_MS).min(self.began + REPAIR_PATIENCE_MS_MAX)
+    fn is_over(&self, now: Millis, is_seeking: bool) -> bool {
+        now >= self.began + REPAIR_PATIENCE_MS_MAX || (!is_seeking && now >= self.peer_awaited + REPAIR_PATIENCE_MS)
     }
 }
 
@@ -47,9 +48,10 @@ impl Partition {
         if self.replica.awaits_peer() {
             wait.peer_awaited = now.at;
         }
+        // Asking for the repair starts another search, so this comes first.
+        let is_over = wait.is_over(now.at, out.seeks_patch(self.at));
         // Reads may have failed only for a while, and then no repair ends the wait.
-        let waits =
-            out.repair(self.at, &wait.damage) && !wait.is_over(now.at) && now.at < wait.tried + REPAIR_PATIENCE_MS;
+        let waits = out.repair(self.at, &wait.damage) && !is_over && now.at < wait.tried + REPAIR_PATIENCE_MS;
         if waits && let Some(report) = self.replica.withdrawal() {
             out.report_log_end(self.at, report);
         }
@@ -67,11 +69,13 @@ impl Partition {
     }
 
     /// Asks for a repair. False if there is no more hope for one.
-    pub(super) fn awaits_repair(&mut self, damage: &Damage, now: Now, out: &mut dyn PartitionIo) -> bool {
+    pub(crate) fn awaits_repair(&mut self, damage: &Damage, now: Now, out: &mut dyn PartitionIo) -> bool {
         let recent = self.damage_found.filter(|(_, last)| now.at < last + DAMAGE_FORGOTTEN_MS);
         let first = recent.map_or(now.at, |(first, _)| first);
         self.damage_found = Some((first, now.at));
-        out.repair(self.at, damage) && now.at < first + REPAIR_PATIENCE_MS
+        // Asking for the repair starts another search, so this comes first.
+        let patience = if out.seeks_patch(self.at) { REPAIR_PATIENCE_MS_MAX } else { REPAIR_PATIENCE_MS };
+        out.repair(self.at, damage) && now.at < first + patience
     }
 
     /// Whether the controllers can release a retired replica. If not, it stops the broker instead.
@@ -124,7 +128,7 @@ mod tests {
     fn a_broker_that_is_away_prolongs_the_wait_for_a_repair_but_not_for_ever() {
         let is_over = |peer_awaited, now| {
             let damage = Damage::new(Path::new("0.log"), 0, "flipped");
-            RepairWait { damage, began: 0, tried: 0, peer_awaited }.is_over(now)
+            RepairWait { damage, began: 0, tried: 0, peer_awaited }.is_over(now, false)
         };
         assert!(!is_over(0, REPAIR_PATIENCE_MS - 1) && is_over(0, REPAIR_PATIENCE_MS));
         assert!(!is_over(REPAIR_PATIENCE_MS_MAX - 1, REPAIR_PATIENCE_MS_MAX - 1));

@@ -156,6 +156,10 @@ pub trait PartitionIo {
     fn repair(&mut self, _at: TopicPartition, _damage: &log::Damage) -> bool {
         false
     }
+    /// Whether such a repair has been asked for, and has not failed yet.
+    fn seeks_patch(&self, _at: TopicPartition) -> bool {
+        false
+    }
     /// Whether the disk has room for records that a leader pushes. Room for produced records is reserved earlier.
     fn has_room(&self, at: TopicPartition, need: Need) -> bool;
     /// Whether the disk is about to refuse records, or does.

@@ -414,6 +414,10 @@ impl PartitionIo for ShardIo {
         true
     }
 
+    fn seeks_patch(&self, at: TopicPartition) -> bool {
+        self.services.damage.is_seeking(at)
+    }
+
     fn can_lend(&self) -> bool {
         true
     }

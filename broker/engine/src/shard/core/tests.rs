@@ -51,6 +51,8 @@ struct TestIo {
     lent: Option<VecDeque<Box<Partition>>>,
     subscriptions: Vec<FollowerLog>,
     mends: bool,
+    /// The partition for which a patch is being sought.
+    seeking: Option<TopicPartition>,
     /// How far the wall clock is ahead of the only controller's, ms.
     ahead_ms: i64,
 }
@@ -88,6 +90,9 @@ impl PartitionIo for TestIo {
     }
     fn repair(&mut self, _: TopicPartition, _: &log::Damage) -> bool {
         self.mends
+    }
+    fn seeks_patch(&self, at: TopicPartition) -> bool {
+        self.seeking == Some(at)
     }
     fn can_lend(&self) -> bool {
         self.lent.is_some()

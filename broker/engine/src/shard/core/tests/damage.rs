@@ -196,6 +196,22 @@ fn a_damaged_replica_sends_another_what_is_left_of_a_stretch() {
     assert_eq!(answer.try_recv().expect("it answers"), later);
 }
 
+#[test]
+fn a_leader_gives_way_only_once_the_search_for_a_patch_has_failed() {
+    let (mut core, first) = (leading_with_damage().0, at(10, 0));
+    let found = log::Damage::new(Path::new("0.log"), 0, "flipped");
+    let mut waits_after = |ms: Millis, seeking: Option<TopicPartition>| {
+        core.io.seeking = seeking;
+        let partition = core.partitions.get_mut(&first).expect("it is placed here");
+        partition.awaits_repair(&found, Now { at: NOW.at + ms, ..NOW }, &mut core.io)
+    };
+    let late = 4 * limits::REPAIR_PATIENCE_MS;
+    assert!(waits_after(0, None) && waits_after(late, Some(first)));
+    assert!(!waits_after(late, None));
+    let mut times = (late..limits::REPAIR_PATIENCE_MS_MAX).step_by(60_000);
+    assert!(times.all(|ms| waits_after(ms, Some(first))) && !waits_after(limits::REPAIR_PATIENCE_MS_MAX, Some(first)));
+}
+
 /// An earlier start has found the log damaged, and died.
 fn after_damaged_start(image: MetadataImage) -> Core {
     let disk = MemStorage::new();

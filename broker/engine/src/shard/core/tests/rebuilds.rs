@@ -261,6 +261,19 @@ fn a_replica_waits_for_a_broker_that_is_away_until_another_can_lead() {
 }
 
 #[test]
+fn a_waiting_replica_retires_only_once_the_search_for_a_patch_has_failed() {
+    let mut node = Node::start(1, 0, WIDE);
+    node.core.io.seeking = Some(at(10, 0));
+    take(&mut node.core, trio());
+    node.run(0);
+    node.run(4 * REPAIR_PATIENCE_MS);
+    node.assert_waits(5);
+    node.core.io.seeking = None;
+    node.run(4 * REPAIR_PATIENCE_MS + STORE_RETRY_MS);
+    assert!(node.partition().is_retired());
+}
+
+#[test]
 fn a_replica_gives_up_on_brokers_that_stay_away() {
     let mut node = back_first();
     node.run(REPAIR_PATIENCE_MS_MAX - STORE_RETRY_MS);
