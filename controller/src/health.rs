@@ -96,6 +96,7 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
         log_notices: LogNotice::all_in(report),
         certificates: report.certificates.iter().map(certificate).collect(),
         unmended_damage: Some(report.unmended_damage.clone()).filter(|damage| !damage.is_empty()),
+        unreadable_records: Some(report.unreadable_records.clone()).filter(|places| !places.is_empty()),
         token_keys_error: Some(report.token_keys_error.clone()).filter(|error| !error.is_empty()),
     }
 }

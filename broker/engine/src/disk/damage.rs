@@ -2,7 +2,7 @@
 
 use log::{Damage, LogError, StateFile};
 use parking_lot::Mutex;
-use protocol::ids::TopicPartition;
+use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::common::v1::LogNotice;
 use std::collections::btree_map::Entry;
@@ -52,6 +52,14 @@ impl KnownDamage {
             entry.insert(true);
             self.found.lock().push_back((at, damage.clone()));
             self.has_found.notify_one();
+        }
+    }
+
+    /// Reports damage only in a log that has none listed, or two damaged replicas would ask each other without end.
+    pub(crate) fn report_if_new(&self, at: TopicPartition, damage: &Damage) {
+        let is_listed = self.unmended.lock().iter().any(|(known, _)| *known == at);
+        if !is_listed && !self.unlisted.lock().contains_key(&at) {
+            self.report(at, damage);
         }
     }
 
@@ -173,8 +181,18 @@ impl KnownDamage {
 
     /// For health. Empty if everything is mended.
     pub fn summary(&self, image: &MetadataImage) -> String {
-        let unmended = self.unmended.lock();
-        let unlisted = self.unlisted.lock();
+        self.summary_where(image, |_| true)
+    }
+
+    /// The part of that which consumers run into, since this broker leads the partitions.
+    pub fn summary_of_led(&self, image: &MetadataImage, me: BrokerId) -> String {
+        self.summary_where(image, |at| image.topics.partition(at).is_some_and(|state| state.leader == Some(me)))
+    }
+
+    fn summary_where(&self, image: &MetadataImage, counts: impl Fn(TopicPartition) -> bool) -> String {
+        let (places, logs) = (self.unmended.lock(), self.unlisted.lock());
+        let unmended: Vec<&Finding> = places.iter().filter(|(at, _)| counts(*at)).collect();
+        let unlisted: Vec<TopicPartition> = logs.keys().copied().filter(|at| counts(*at)).collect();
         let name = |at: &TopicPartition| {
             let topic = image.topics.get(at.topic).map_or_else(|| at.topic.to_string(), |topic| topic.name.clone());
             format!("{topic}/{}", at.partition)
@@ -183,9 +201,9 @@ impl KnownDamage {
             format!("{} from byte {position} of {}", name(at), file.file_name().unwrap_or_default().display())
         };
         let parts = [
-            unmended.front().map(first),
+            unmended.first().copied().map(first),
             (unmended.len() > 1).then(|| format!("{} more places", unmended.len() - 1)),
-            unlisted.keys().next().map(|at| format!("uncounted places in {}", name(at))),
+            unlisted.first().map(|at| format!("uncounted places in {}", name(at))),
             (unlisted.len() > 1).then(|| format!("in {} more logs", unlisted.len() - 1)),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", and ")
@@ -232,6 +250,26 @@ mod tests {
         assert!(!seeks_after_read());
         known.done_with(log);
         assert!(!known.is_seeking(log) && seeks_after_read());
+    }
+
+    #[test]
+    fn only_damage_at_the_leader_keeps_records_from_being_read() {
+        let known = KnownDamage::default();
+        known.note_unmended(at(10, 1), &Damage::new(Path::new("/1/0.log"), 7, "a wrong checksum"));
+        assert_eq!(known.summary_of_led(&image(), BrokerId(1)), "");
+        known.note_unmended(at(10, 2), &Damage::new(Path::new("/2/0.log"), 99, "a wrong checksum"));
+        assert_eq!(known.summary_of_led(&image(), BrokerId(1)), "t10/2 from byte 99 of 0.log");
+    }
+
+    #[test]
+    fn another_replica_starts_a_search_only_in_a_log_without_listed_damage() {
+        let (known, damage) = (KnownDamage::default(), Damage::new(Path::new("/0.log"), 99, "a wrong checksum"));
+        known.note_unmended(at(10, 0), &damage);
+        let searches = [at(10, 0), at(10, 2)].map(|log| {
+            known.report_if_new(log, &damage);
+            known.is_seeking(log)
+        });
+        assert_eq!(searches, [false, true]);
     }
 
     #[test]

@@ -156,6 +156,8 @@ pub trait PartitionIo {
     fn repair(&mut self, _at: TopicPartition, _damage: &log::Damage) -> bool {
         false
     }
+    /// The same for damage that a read for another damaged replica has found.
+    fn repair_if_new(&mut self, _at: TopicPartition, _damage: &log::Damage) {}
     /// Whether such a repair has been asked for, and has not failed yet.
     fn seeks_patch(&self, _at: TopicPartition) -> bool {
         false

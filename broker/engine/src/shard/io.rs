@@ -414,6 +414,10 @@ impl PartitionIo for ShardIo {
         true
     }
 
+    fn repair_if_new(&mut self, at: TopicPartition, damage: &log::Damage) {
+        self.services.damage.report_if_new(at, damage);
+    }
+
     fn seeks_patch(&self, at: TopicPartition) -> bool {
         self.services.damage.is_seeking(at)
     }

@@ -245,6 +245,7 @@ impl LifecycleTask {
         let token_keys_error = self.parts.handles.token_keys_error.load_full().unwrap_or_default();
         let vitals = self.parts.handles.vitals.latest();
         let unreachable = |(id, ms): (&BrokerId, &Millis)| UnreachableBroker { broker_id: id.0, silent_ms: *ms };
+        let (damage, image) = (&self.parts.handles.damage, self.parts.handles.images.load());
         NodeReport {
             wall_clock_ms: u64::try_from(clock::wall_ms()).unwrap_or(0),
             disk_free_bytes,
@@ -259,8 +260,9 @@ impl LifecycleTask {
             stalled_transactions: self.parts.handles.stalled.load(Ordering::Relaxed),
             certificates: self.parts.handles.certificates.iter().flat_map(|set| set.expiry_report()).collect(),
             token_keys_error: token_keys_error.chars().take(REPORTED_ERROR_CHARS_MAX).collect(),
-            unmended_damage: self.parts.handles.damage.summary(&self.parts.handles.images.load()),
-            compaction: self.parts.handles.damage.of_compaction(&self.parts.handles.images.load()),
+            unmended_damage: damage.summary(&image),
+            unreadable_records: damage.summary_of_led(&image, self.parts.registrant.me),
+            compaction: damage.of_compaction(&image),
             disk_stall_ms: vitals.disk_stall_ms,
             sync_ms: vitals.sync_ms,
             has_slow_links: vitals.has_slow_links,

@@ -57,6 +57,7 @@ kinds! {
     NoActiveBroker = "no-active-broker", Broken;
     PartitionsOffline = "partitions-offline", Broken;
     PartitionsUnderMinIsr = "partitions-under-min-isr", Broken;
+    RecordsUnreadable = "records-unreadable", Broken;
     BrokerDiskFull = "broker-disk-full", Broken;
     BrokerStalled = "broker-stalled", Broken;
     AddressUnreachable = "address-unreachable", Broken;

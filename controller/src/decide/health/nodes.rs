@@ -28,6 +28,7 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, found: &mut Vec
     found.extend(nodes.iter().filter_map(|(name, _, condition)| transactions(name, condition)));
     found.extend(nodes.iter().filter_map(|(name, _, condition)| token_keys(name, condition)));
     found.extend(nodes.iter().filter_map(|(name, _, condition)| damage(name, condition)));
+    found.extend(nodes.iter().filter_map(|(name, _, condition)| unreadable(name, condition)));
     let conditions = || nodes.iter().map(|(name, _, condition)| (name, *condition));
     clocks(conditions(), found);
     found.extend(round_trips(conditions()));
@@ -106,6 +107,17 @@ fn damage(name: &str, condition: &Condition) -> Option<Finding> {
         next: "bring the other replicas back; it keeps trying. If they are in sync and intact, replace this disk"
             .to_owned(),
         ..Finding::of(Kind::LogDamaged, name, "has damaged records")
+    })
+}
+
+fn unreadable(name: &str, condition: &Condition) -> Option<Finding> {
+    Some(Finding {
+        why: format!("it is the leader, and no copy has yet mended {}", condition.unreadable_records.as_ref()?),
+        cost: "consumers get errors there, and neither a new replica nor the backup can copy those records".to_owned(),
+        next: "bring the other replicas and the backup's store back; it keeps trying. Keep all disks: \
+               `seawall log verify` shows whether any replica is intact"
+            .to_owned(),
+        ..Finding::of(Kind::RecordsUnreadable, name, "leads partitions with records that cannot be read")
     })
 }
 

@@ -121,6 +121,8 @@ pub(crate) struct Condition {
     pub(crate) token_keys_error: Option<String>,
     /// Where its logs are damaged.
     pub(crate) unmended_damage: Option<String>,
+    /// Those of the places that are in partitions which it leads.
+    pub(crate) unreadable_records: Option<String>,
 }
 
 /// A certificate that a node presents, or a CA that it trusts.

@@ -371,6 +371,15 @@ const TABLE: &[(&str, Change, &[Expected])] = &[
         |case| case.condition(3).unmended_damage = Some("orders/0 from byte 4096 of 0.log".to_owned()),
         &[(Kind::LogDamaged, &["broker 3"])],
     ),
+    (
+        "a leader cannot mend a log",
+        |case| {
+            let places = Some("orders/0 from byte 4096 of 0.log".to_owned());
+            case.condition(3).unmended_damage.clone_from(&places);
+            case.condition(3).unreadable_records = places;
+        },
+        &[(Kind::RecordsUnreadable, &["broker 3"]), (Kind::LogDamaged, &["broker 3"])],
+    ),
 ];
 
 #[test]

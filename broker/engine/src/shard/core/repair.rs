@@ -33,12 +33,12 @@ impl<Io: CoreIo> ShardCore<Io> {
             RepairOrder::Read(at, offsets, reply) => {
                 let log = self.partition(at)?.log();
                 let mut read = log.read_stored(offsets.start, REPAIR_READ_BYTES, offsets.end);
-                if matches!(read, Err(LogError::Damaged(_))) {
+                if let Err(LogError::Damaged(damage)) = read {
                     read = log.read_remains(offsets.start, offsets.end);
+                    self.io.repair_if_new(at, &damage);
                 }
                 // The read may have opened the file of an idle log, which housekeeping then closes again.
                 self.touched.insert(at);
-                // Asking for a repair here would make two damaged replicas ask each other without end.
                 let failed = |error: LogError| {
                     tracing::warn!(partition = %at, %error, "a damaged replica on another broker cannot be helped");
                     Bytes::new()
