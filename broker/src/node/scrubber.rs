@@ -288,9 +288,11 @@ impl Scrubber {
         // The search can take minutes, in which health must not say that all is well.
         let is_news = self.known.note_unmended(at, damage);
         let found = self.find_patch(at, flaw).await;
-        // Once the page cache has the patch, only this list tells the next process that the disk may lack it. Another loop may have
-        // taken the place off it meanwhile.
-        self.known.note_unmended(at, damage);
+        // Another loop may have taken the place off the list meanwhile, and a search that has failed is no reason to put it back.
+        if found.is_ok() {
+            // Once the page cache has the patch, only this list tells the next process that the disk may lack it.
+            self.known.note_unmended(at, damage);
+        }
         self.save();
         let written = match found {
             Ok((patch, from)) => self.write_patch(at, patch).await.map(|()| from),
