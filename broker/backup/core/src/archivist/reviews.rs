@@ -3,8 +3,8 @@
 //! A pinned cut and the window's first one are checked like the newest, and each later one for what it adds. What `census` or `checks`
 //! point to goes first. Damage that cannot be mended at once is tried again ever less often, since its records may yet be uploaded again.
 //!
-//! Invariants: damage is reported once it was found twice, and until it is mended or its cut is no longer kept. A pass that has left
-//! anything out does not count as having read the backup back. Reviews and `checks` share one rate.
+//! Invariants: damage is reported once it was found again while the newest cut needed no repair, and until it is mended or its cut is no
+//! longer kept. A pass that has left anything out does not count as having read the backup back. Reviews and `checks` share one rate.
 
 use archive::{ShortName, State};
 use protocol::ids::{Millis, TopicPartition};
@@ -105,7 +105,7 @@ pub(super) enum Cause {
 #[derive(Debug)]
 struct Finding {
     review: Review,
-    /// None until it was found a second time.
+    /// None until `found` has first exceeded 1.
     why: Option<String>,
     /// How often. It stays 1 while the newest cut is being repaired, from which it may be mended.
     found: u64,
@@ -147,6 +147,8 @@ pub(super) struct Reviews {
     completed_ms: Option<u64>,
     /// Whether the last one was for the census or a retry. Those take at most every other turn, however slow they are.
     has_digressed: bool,
+    /// Whether the newest cut was being repaired when the last one began.
+    began_in_repair: bool,
 }
 
 impl Reviews {
@@ -305,9 +307,12 @@ impl Reviews {
 
     /// Returns whether the damage was found for the second time, the fourth, and so on.
     fn take_retried(&mut self, reviewed: Reviewed, is_repairing: bool, now: Millis) -> bool {
-        let Finding { review, found, .. } = self.findings.pop_front().expect("a finding stays while it is tried again");
+        let Finding { review, why: reported, found, .. } =
+            self.findings.pop_front().expect("a finding stays while it is tried again");
+        let is_repairing = is_repairing || self.began_in_repair;
         if let Reviewed::Damaged { why, .. } = reviewed {
-            self.add_finding(review, Some(why), if is_repairing { 1 } else { found + 1 }, now);
+            let why = (reported.is_some() || !is_repairing).then_some(why);
+            self.keep_finding(review, why, if is_repairing { 1 } else { found + 1 }, now);
             return !is_repairing && (found + 1).is_power_of_two();
         }
         // The finding has hidden the objects that it names, or a later cut needs it now.
@@ -315,18 +320,22 @@ impl Reviews {
         false
     }
 
-    fn add_finding(&mut self, review: Review, why: Option<String>, found: u64, now: Millis) {
+    fn add_finding(&mut self, review: Review, now: Millis) {
         self.began_ms = None;
+        // The earlier findings stay, so that they are confirmed and reported. Each keeper has room for one.
+        let has_one = self.findings.iter().any(|finding| finding.review.keeper() == review.keeper());
+        if self.findings.len() < FINDINGS_MAX || !has_one {
+            self.keep_finding(review, None, 1, now);
+        }
+    }
+
+    fn keep_finding(&mut self, review: Review, why: Option<String>, found: u64, now: Millis) {
         self.lost.extend(review.round().filter(|_| found > 1));
         if self.lost.len() > FINDINGS_MAX {
             self.lost.pop_first();
         }
-        // The earlier findings stay, so that they are confirmed and reported. Each keeper has room for one.
-        let has_one = self.findings.iter().any(|finding| finding.review.keeper() == review.keeper());
-        if self.findings.len() < FINDINGS_MAX || !has_one || why.is_some() {
-            let retry_at = now + CHECK_PAUSE_MS + FINDING_PAUSE_MS * self.findings.len() as u64;
-            self.findings.push_back(Finding { review, why, found, retry_at });
-        }
+        let retry_at = now + CHECK_PAUSE_MS + FINDING_PAUSE_MS * self.findings.len() as u64;
+        self.findings.push_back(Finding { review, why, found, retry_at });
     }
 }
 
@@ -349,7 +358,7 @@ impl Archivist {
             reviews.next_at = Some(due.into_iter().flatten().fold(now.mono + CHECK_PAUSE_MS, Millis::min));
             return;
         };
-        reviews.next_at = None;
+        (reviews.next_at, reviews.began_in_repair) = (None, self.status.is_repairing());
         let mends = match cause {
             Cause::Retry => reviews.findings.front().is_some_and(|first| first.found.is_power_of_two()),
             _ => cause != Cause::Inventory,
@@ -390,7 +399,7 @@ impl Archivist {
                 let is_new = part.is_some() && reviews.findings.len() < FINDINGS_MAX;
                 reviews.mending.extend(review.round().filter(|round| is_new && !reviews.lost.contains(round)));
                 let object = review.object();
-                reviews.add_finding(review, None, 1, next_at);
+                reviews.add_finding(review, next_at);
                 match part {
                     Some(part) => self.work.checks.check_next(depth, &self.work.state, *part.0),
                     None => self.work.checks.check_doubtful_next(depth, &self.work.state, object),
@@ -488,6 +497,19 @@ impl Archivist {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_repair_delays_the_report_of_a_finding_and_withdraws_none() {
+        let mut reviews = Reviews::default();
+        reviews.add_finding(Review::Load(Keeper::Window), 0);
+        let repairs = [(false, true), (true, false), (false, false), (true, true)];
+        let reported = repairs.map(|(at_beginning, at_end)| {
+            reviews.began_in_repair = at_beginning;
+            reviews.take_retried(Reviewed::Damaged { why: String::new(), bytes: 0, part: None }, at_end, 0);
+            reviews.findings[0].why.is_some()
+        });
+        assert_eq!(reported, [false, false, true, true]);
+    }
 
     #[test]
     fn of_a_suspect_without_room_only_the_round_is_noted() {

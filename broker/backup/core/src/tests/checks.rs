@@ -301,6 +301,23 @@ fn a_pin_that_the_store_has_lost_is_reported() {
     assert_eq!(world.problems(&running), [PIN]);
 }
 
+#[test]
+fn a_pin_is_not_called_damaged_while_its_records_wait_to_be_uploaded_again() {
+    let (mut world, mut running) = backed_up();
+    let pin = Pin { name: "kept".to_owned(), cut: world.newest_cut(), lasts_ms: 0, hash: None };
+    block_on(world.archive.pin(&pin)).unwrap();
+    world.round(&mut running);
+    (0..2).for_each(|number| world.log(number).damaged_below = u64::MAX);
+    remove_all(&world, "/pack");
+    world.run(&mut running, 3 * REVIEW_PAUSE_MS);
+    let problems = world.problems(&running);
+    assert!(problems.contains(&"backup-damaged".to_owned()), "{problems:?}");
+    assert!(problems.iter().all(|kind| kind != PIN && kind != WINDOW), "{problems:?}");
+    (0..2).for_each(|number| world.log(number).damaged_below = 0);
+    world.run(&mut running, 6 * REVIEW_PAUSE_MS);
+    assert_eq!(world.problems(&running), [""; 0]);
+}
+
 fn damaged_objects(world: &World) -> Vec<String> {
     block_on(world.archive.verify(true, &|_| {})).unwrap().damage.into_iter().map(|one| one.object).collect()
 }
