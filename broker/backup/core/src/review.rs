@@ -38,8 +38,10 @@ pub enum Review {
     ListPins,
     /// Loads the first cut that it keeps.
     Load(Keeper),
-    /// While that fails: loads the cut that a pin's witness names, or a later cut of the window.
-    LoadRest(Keeper),
+    /// While that fails for a pin: loads the cut that its witness names.
+    LoadWitnessed(Keeper),
+    /// While it fails for the window: tries this cut, or the window's first if that is later.
+    LoadLater(u64),
     /// Reads the cut `later`, which `cut` needs or is.
     Additions {
         keeper: Keeper,
@@ -66,6 +68,11 @@ pub enum Reviewed {
     Pins(Vec<String>),
     /// With the last cut that the keeper needs.
     Loaded(Box<State>, u64),
+    /// This cut cannot be loaded either, but a later one may.
+    Spoiled {
+        cut: u64,
+        bytes: u64,
+    },
     Sound(Box<Checked>),
     Damaged {
         why: String,
@@ -113,7 +120,8 @@ impl Review {
     pub(crate) fn keeper(&self) -> Option<&Keeper> {
         match self {
             Self::Count { .. } | Self::Round { .. } | Self::ListPins => None,
-            Self::Load(keeper) | Self::LoadRest(keeper) => Some(keeper),
+            Self::LoadLater(_) => Some(&Keeper::Window),
+            Self::Load(keeper) | Self::LoadWitnessed(keeper) => Some(keeper),
             Self::Additions { keeper, .. } | Self::Check { keeper, .. } => Some(keeper),
         }
     }
@@ -155,15 +163,15 @@ async fn examine(archive: &Archive, review: &Review) -> Result<Reviewed, Archive
         Review::Count { folder, before } => return count(archive, *folder, before).await,
         Review::Round { round, reads_records } => return suspects(archive, *round, *reads_records).await,
         Review::ListPins => return Ok(Reviewed::Pins(archive.pin_names().await?)),
-        Review::Load(keeper) | Review::LoadRest(keeper) => {
+        Review::LoadLater(cut) => return load_later(archive, *cut).await,
+        Review::Load(keeper) | Review::LoadWitnessed(keeper) => {
             let first = match review {
                 Review::Load(Keeper::Pin(name)) => archive.lasting_cut(name).await,
                 _ => first_kept(archive, keeper).await,
             };
-            let may_skip = matches!(review, Review::LoadRest(Keeper::Window));
             match first {
                 Ok(None) => return Ok(Reviewed::NotKept),
-                Ok(Some(cut)) => (keeper, cut, load(archive, keeper, cut, may_skip).await),
+                Ok(Some(cut)) => (keeper, cut, load(archive, keeper, cut).await),
                 Err(error) => return damaged(archive, error).await,
             }
         }
@@ -242,19 +250,26 @@ async fn first_kept(archive: &Archive, keeper: &Keeper) -> Result<Option<u64>, A
     }
 }
 
-/// With `may_skip`, it passes over cuts that damage has spoiled. Its steps double, since a lost catalog can spoil days of them.
-async fn load(archive: &Archive, keeper: &Keeper, mut cut: u64, may_skip: bool) -> Result<Reviewed, ArchiveError> {
+async fn load(archive: &Archive, keeper: &Keeper, cut: u64) -> Result<Reviewed, ArchiveError> {
     let Some(newest) = archive.newest_cut().await? else { return Ok(Reviewed::NotKept) };
-    let mut step: u64 = 1;
-    let state = loop {
-        match archive.load(cut).await {
-            Err(error) if may_skip && error.is_damage() && cut < newest => {
-                cut = newest.min(cut.saturating_add(step));
-                step = step.saturating_mul(2);
-            }
-            outcome => break outcome?,
-        }
-    };
+    let state = archive.load(cut).await?;
     let last = if *keeper == Keeper::Window { newest } else { archive.completed_by(&state, newest).await? };
     Ok(Reviewed::Loaded(Box::new(state), last))
+}
+
+/// It reports no damage, since the window's first cut has a finding already.
+async fn load_later(archive: &Archive, cut: u64) -> Result<Reviewed, ArchiveError> {
+    let cut = cut.max(archive.floor().await?);
+    let bytes = match archive.read_cut_or_spare(cut).await {
+        // It needs the cut before it, which is spoiled.
+        Ok(stored) if stored.cut.full < cut => return Ok(Reviewed::Spoiled { cut, bytes: stored.size }),
+        Ok(stored) => match load(archive, &Keeper::Window, cut).await {
+            Ok(loaded) => return Ok(loaded),
+            Err(_) => stored.size,
+        },
+        Err(_) => 0,
+    };
+    check::expect_history(archive).await?;
+    let has_later = archive.newest_cut().await? > Some(cut);
+    Ok(if has_later { Reviewed::Spoiled { cut, bytes } } else { Reviewed::NotKept })
 }

@@ -123,6 +123,8 @@ pub(super) struct Reviews {
     target: Option<Target>,
     /// The cut at which the pass over the window was interrupted.
     interrupted_at: u64,
+    /// While the pass looks for a cut of the window that can be loaded: the next one to try. Otherwise 0.
+    search_at: u64,
     /// Whether an object was lost since the pins were listed.
     doubts_pins: bool,
     /// One that the store has not answered.
@@ -193,6 +195,9 @@ impl Reviews {
         if let Some(target) = self.target.take_if(is_in_rest) {
             (self.interrupted_at, self.list_at) = (target.cut, Some(0));
             self.keepers.clear();
+        } else if self.search_at > 0 && self.target.is_none() && self.keepers.front() == Some(&Keeper::Window) {
+            self.list_at = Some(0);
+            self.keepers.clear();
         }
     }
 
@@ -244,14 +249,22 @@ impl Reviews {
             self.completed_ms = self.began_ms.take();
         }
         if let Some(keeper) = self.keepers.pop_front() {
-            // Its finding reports what keeps it from being loaded. That must not hide other damage while it can still be mended.
-            let load = Review::Load(keeper.clone());
-            let has_failed = self.findings.iter().any(|finding| finding.review == load);
-            return Some(if has_failed { Review::LoadRest(keeper) } else { load });
+            return Some(self.load_of(keeper));
         }
         self.list_at.get_or_insert(now + REVIEW_PAUSE_MS);
         let is_urgent = self.doubts_pins && !self.mending.is_empty();
         self.list_at.take_if(|at| *at <= now || is_urgent).map(|_| Review::ListPins)
+    }
+
+    /// A finding reports what keeps its first cut from being loaded. That must not hide other damage while it can still be mended.
+    fn load_of(&mut self, keeper: Keeper) -> Review {
+        let load = Review::Load(keeper.clone());
+        let search_at = if keeper == Keeper::Window { mem::take(&mut self.search_at) } else { 0 };
+        match keeper {
+            _ if self.findings.iter().all(|finding| finding.review != load) => load,
+            Keeper::Pin(_) => Review::LoadWitnessed(keeper),
+            Keeper::Window => Review::LoadLater(search_at),
+        }
     }
 
     fn take_of_pass(&mut self, review: &Review, reviewed: Reviewed, depth: Depth, seed: u64, now: Now) {
@@ -271,6 +284,10 @@ impl Reviews {
                 let last = self.overtaken.filter(|_| *keeper == Keeper::Window).unwrap_or(last);
                 let resume_at = if *keeper == Keeper::Window { mem::take(&mut self.interrupted_at) } else { 0 };
                 self.target = Some(Target { resume_at, ..Target::new(keeper.clone(), first, last, seed) });
+            }
+            (Reviewed::Spoiled { cut, .. }, _) => {
+                self.search_at = cut + 1;
+                self.keepers.push_front(Keeper::Window);
             }
             (Reviewed::Sound(checked), _) => {
                 self.read_packs.extend(review.read_pack().filter(|_| review.keeper() == Some(&Keeper::Window)));
@@ -378,7 +395,7 @@ impl Archivist {
         let bytes = match &reviewed {
             Reviewed::Loaded(state, _) => state.full_size() + state.size_since_full(),
             Reviewed::Sound(checked) => checked.bytes,
-            Reviewed::Damaged { bytes, .. } => *bytes,
+            Reviewed::Damaged { bytes, .. } | Reviewed::Spoiled { bytes, .. } => *bytes,
             Reviewed::Counted { .. } | Reviewed::Suspects(_) | Reviewed::Pins(_) | Reviewed::NotKept => 0,
         };
         let next_at = self.pay_for_check(depth, bytes, now);

@@ -12,7 +12,7 @@ use protocol::rpc::pb::archivist::v1::{ReportDamage, Suspect};
 use super::world::{Running, World, at};
 use crate::check::{self, Check, Earlier, Namer, Object, Stretch, additions};
 use crate::limits::{BEHIND_MS, CHECK_PAUSE_MS, CHECK_TROUBLE_MS, REVIEW_PAUSE_MS, UNREAD_MS};
-use crate::review::{Attempt, Review};
+use crate::review::{self, Attempt, Review, Reviewed};
 use crate::{Done, Job, StoreDone, StoreJob, Tuning};
 
 /// Long enough for both passes to come round, and for the repair.
@@ -361,6 +361,25 @@ fn a_window_whose_first_cut_is_lost_with_its_spare_is_still_mended() {
     world.run(&mut running, 4 * REVIEW_PAUSE_MS);
     assert!(world.problems(&running).contains(&WINDOW.to_owned()));
     assert!(!damaged_objects(&world).contains(&pack));
+}
+
+#[test]
+fn a_pass_goes_on_with_the_very_first_cut_that_can_be_loaded() {
+    for lost in 2..12 {
+        let (mut world, mut running) = backed_up();
+        world.run(&mut running, 2 * PATIENCE_MS);
+        names(&world, "/cuts/").iter().take(lost).for_each(|name| world.store.remove(name));
+        let mut attempt = Attempt { review: Review::LoadLater(0), mends: true };
+        let found = loop {
+            match block_on(review::run(&world.archive, &attempt)).unwrap() {
+                Reviewed::Spoiled { cut, .. } => attempt.review = Review::LoadLater(cut + 1),
+                Reviewed::Loaded(state, _) => break Some(state.head().number),
+                _ => break None,
+            }
+        };
+        let first = (1..=world.newest_cut()).find(|cut| block_on(world.archive.load(*cut)).is_ok());
+        assert_eq!(found, first, "{lost} cuts are lost");
+    }
 }
 
 #[test]
