@@ -50,7 +50,7 @@ impl Simulation {
             let run = self.backed(place);
             let view = run.damaged_view();
             let is_reported = run.reported_damage() != Reported::default();
-            let has_loss = is_reported && !damage_in(&view)?.damage.iter().all(is_of_pin);
+            let has_loss = is_reported && damage_in(&view)?.damage.iter().any(|damage| damage.cuts.is_some());
             run.laws.judge_mended(&run.world, view, has_loss).map_err(|text| run.world.trace.locate(text))?;
             run.saw_if(has_hurt && !is_reported, Sometimes::ObjectMended);
             run.bucket.damaged.clear();
