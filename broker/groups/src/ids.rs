@@ -1,5 +1,6 @@
-//! Ids for members. A random seed keeps them unique over all coordinators.
+//! Ids for members, and first epochs for groups. A random seed keeps them apart over all coordinators.
 
+use crate::limits::FIRST_EPOCH_MAX;
 use uuid::{Builder, Uuid};
 
 #[derive(Debug)]
@@ -13,6 +14,11 @@ impl Ids {
     pub(crate) fn next(&mut self) -> Uuid {
         let halves = [self.random(), self.random()];
         Builder::from_random_bytes((u128::from(halves[0]) << 64 | u128::from(halves[1])).to_be_bytes()).into_uuid()
+    }
+
+    pub(crate) fn first_epoch(&mut self) -> i32 {
+        let drawn = self.random() % u64::from(FIRST_EPOCH_MAX.unsigned_abs());
+        i32::try_from(drawn).expect("it is below a limit of that type") + 1
     }
 
     /// The generator SplitMix64: it repeats itself after 2^64 numbers.

@@ -46,6 +46,12 @@ impl Names {
         true
     }
 
+    pub(crate) fn forget_epochs(&mut self) {
+        for names in [&mut self.seawall, &mut self.kafka] {
+            names.retain(|(kind, _), _| *kind != "epoch");
+        }
+    }
+
     /// A request as Seawall has to be asked.
     pub(crate) fn for_seawall(&self, request: &Value) -> Value {
         translate(&self.seawall, "", request)

@@ -125,6 +125,11 @@ impl<'a> Pair<'a> {
         Self { ports, connections, versions, names, report, seed, prefix, case: String::new(), random, is_apart: false }
     }
 
+    /// A group that is created again has the same epochs in Kafka, and others in Seawall.
+    pub(crate) fn forget_epochs(&mut self) {
+        self.names.forget_epochs();
+    }
+
     /// One of the versions that both offer.
     pub(crate) fn version<R: Request>(&mut self) -> i16 {
         let (low, high) = self.versions.get(&R::KEY).copied().unwrap_or_else(|| panic!("{} is not offered", R::NAME));

@@ -124,7 +124,7 @@ fn make_room(group: &mut Group, step: &mut Step<'_>, request: &ConsumerGroupHear
         return migration::upgrade(group, step).map_err(|why| (KafkaError::GroupIdNotFound, why.to_owned()));
     }
     crate::classic::delete_empty(group, step);
-    group.consumer.get_or_insert_default();
+    group.consumer.get_or_insert_with(|| ConsumerGroup::new(step));
     Ok(())
 }
 

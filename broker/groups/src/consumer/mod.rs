@@ -128,6 +128,13 @@ impl Default for ConsumerGroup {
 }
 
 impl ConsumerGroup {
+    /// A group without members, at a random epoch. Members keep their ids when they join again, so only the epoch tells their commits
+    /// from those that were meant for an earlier group of this name.
+    fn new(step: &mut Step<'_>) -> Self {
+        let epoch = step.ids.first_epoch();
+        Self { epoch, target_epoch: epoch, ..Self::default() }
+    }
+
     /// Applies a durable change, both when it is decided and when the log is replayed.
     pub(crate) fn apply(&mut self, change: Change) {
         match change {

@@ -83,6 +83,7 @@ fn a_partition_is_granted_only_after_its_owner_has_given_it_up() {
     let mut world = World::new();
     let mut a = Member::join(&mut world, "a");
     assert_eq!(a.reads, BTreeSet::from([0, 1, 2, 3]));
+    let next = a.epoch + 1;
     let mut b = Member::join(&mut world, "b");
     b.beat(&mut world);
     assert_eq!(b.reads, BTreeSet::new(), "a has not even heard of it");
@@ -92,7 +93,7 @@ fn a_partition_is_granted_only_after_its_owner_has_given_it_up() {
     assert_eq!(b.reads, BTreeSet::new(), "a has not said that it stopped reading");
     a.beat(&mut world);
     b.beat(&mut world);
-    assert_eq!((a.reads.len(), b.reads.len(), a.epoch, b.epoch), (2, 2, 3, 3));
+    assert_eq!((a.reads.len(), b.reads.len(), a.epoch, b.epoch), (2, 2, next, next));
     assert!(a.reads.is_disjoint(&b.reads));
     assert_eq!(world.state(), "Stable");
 }
@@ -285,13 +286,14 @@ fn partitions_go_to_members_in_a_rack_with_a_replica() {
 fn members_that_start_together_cause_few_assignments() {
     let mut world = World::new();
     world.topics.set("events", 4_000);
-    for member in 0..200 {
-        Member::join(&mut world, &format!("m{member:03}"));
+    let last = Member::join(&mut world, "m000").epoch + 199;
+    for member in 1..200 {
         world.pass(1);
+        Member::join(&mut world, &format!("m{member:03}"));
     }
     world.pass(limits::ASSIGNMENT_PAUSE_MS_MAX);
     let group: ConsumerGroupDescribeResponseDescribedGroup = world.ask(1, Request::DescribeConsumer("g".to_owned()));
-    assert_eq!((group.group_epoch, group.assignment_epoch), (201, 201));
+    assert_eq!((group.group_epoch, group.assignment_epoch), (last, last));
     let assigned = |member: &kafka::messages::Member| member.target_assignment.topic_partitions[0].partitions.len();
     assert!(group.members.iter().all(|member| assigned(member) == 20));
     // Every target has a record each time it changes: two hundred assignments would have written thousands.

@@ -1,5 +1,6 @@
 //! Offsets that are committed by a transaction.
 
+use crate::consumer::Member;
 use crate::support::*;
 use groups::{Client, Confirmation, Effect, Marker, OUTDATED_CONNECTION, Request, RequestId};
 use kafka::error::KafkaError;
@@ -137,6 +138,32 @@ fn an_offset_that_was_committed_by_itself_is_not_replaced_by_an_older_one() {
     assert_eq!(world.committed(0).committed_offset, 2);
     assert_eq!(world.end(marker(0, 1, true)), KafkaError::None);
     assert_eq!(world.committed(0).committed_offset, 2);
+}
+
+#[test]
+fn a_member_that_joins_a_new_group_of_the_same_name_cannot_commit_what_it_read_in_the_former() {
+    let ends: [fn(&mut World); 3] = [
+        |world| assert_eq!(world.ask::<KafkaError>(2, Request::Delete("g".to_owned())), KafkaError::None),
+        |world| world.pass(3 * world.settings.retention_check_interval_ms),
+        |world| {
+            world.classic_members(1);
+            world.pass(60_000);
+        },
+    ];
+    for (case, end) in ends.into_iter().enumerate() {
+        let mut world = World::new();
+        let former = Member::join(&mut world, "a");
+        assert_eq!(former.leave(&mut world, -1), 0);
+        end(&mut world);
+        let present = Member::join(&mut world, "a");
+        world.fail_over();
+        let needed = world.send_offsets(request(0, 1), None).expect_err("nobody has confirmed it");
+        let errors = [former, present].map(|Member { id: member_id, epoch, .. }| {
+            let named = TxnOffsetCommitRequest { member_id, generation_id_or_member_epoch: epoch, ..request(0, 1) };
+            world.send_offsets(named, Some(needed))
+        });
+        assert_eq!(errors, [Ok(KafkaError::IllegalGeneration.code()), Ok(0)], "case {case}");
+    }
 }
 
 #[test]
