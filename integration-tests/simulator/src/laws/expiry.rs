@@ -16,8 +16,6 @@ pub(super) struct Absences {
     pub(super) deleted_before: Option<Millis>,
     /// Its offsets can only have expired before this time.
     pub(super) expired_before: Option<Millis>,
-    /// Rises whenever they may have.
-    expiries: i64,
 }
 
 impl Absences {
@@ -27,7 +25,7 @@ impl Absences {
             self.deleted_before = Some(now);
         }
         if expiry.may_expire(self.present_at, until) {
-            (self.expired_before, self.expiries) = (Some(now), self.expiries + 1);
+            self.expired_before = Some(now);
         }
     }
 }
@@ -37,9 +35,9 @@ impl Laws {
         (self.groups.expiry, self.transactions.expiry) = (expiry, expiry);
     }
 
-    /// Names the input that follows an offset of a group. One without an offset begins anew after each expiry.
-    pub(crate) fn input_after(&mut self, now: Millis, group: usize, offset: i64) -> i64 {
-        if offset < 0 { offset - self.groups.absences(group, now).expiries } else { offset }
+    /// The time before which a group's offsets may have expired, if they may have by now.
+    pub(crate) fn offsets_expired_before(&mut self, now: Millis, group: usize) -> Option<Millis> {
+        self.groups.absences(group, now).expired_before
     }
 
     /// The coordinator of this leader epoch forgets a transactional id. One that has a successor may have missed its last use, and

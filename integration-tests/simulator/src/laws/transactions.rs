@@ -26,6 +26,8 @@ pub(crate) struct Consumer {
     pub(crate) joined_in: Option<LeaderEpoch>,
     /// When the producer took it over, before asking for the group's offset.
     pub(crate) began_in: Option<LeaderEpoch>,
+    /// When the producer heard that offset, the group's offsets could only have expired before this time.
+    pub(crate) expired_before: Option<Millis>,
 }
 
 /// What became of a transaction.
@@ -282,9 +284,16 @@ impl Transactions {
     }
 
     /// Whether a loss lets two transactions commit the same input. It may have taken the offset that one has read or sent, or the
-    /// generation that keeps their members apart.
+    /// generation that keeps their members apart. Or one has found no offset, long enough after the other has committed.
     fn may_repeat(&self, one: TransactionName, other: TransactionName) -> bool {
         let fates = [&self.all[&one], &self.all[&other]];
+        let follows_expiry = |earlier: &Fate, later: &Fate| {
+            later.input.is_some_and(|(_, offset)| offset < 0)
+                && later.consumer.expired_before.is_some_and(|until| self.may_lack_offsets(earlier, until))
+        };
+        if follows_expiry(fates[0], fates[1]) || follows_expiry(fates[1], fates[0]) {
+            return true;
+        }
         let are_rivals = fates[0].consumer.member != fates[1].consumer.member;
         fates.iter().any(|fate| {
             let lost_in = fate.offsets_sent.and_then(|(partition, _)| self.offsets_lost_in.get(&partition).copied());
@@ -610,6 +619,22 @@ mod tests {
     }
 
     #[test]
+    fn a_group_begins_anew_only_if_its_offsets_may_have_expired_long_enough_after_the_first_commit() {
+        for (expired_before, is_excused) in [(None, false), (Some(3_900), false), (Some(4_000), true)] {
+            let expiry = Some(Expiry { after_ms: 3_000, drift: 0 });
+            let mut laws = Transactions { expiry, ..Transactions::default() };
+            let passes = [(1, 1_000, None), (2, 9_000, expired_before)].map(|(number, now, expired_before)| {
+                let transaction = TransactionName { number, id: 0, worker: number };
+                let consumer = Consumer { expired_before, ..Consumer::default() };
+                assert_eq!(laws.consumes(now, transaction, (0, -1), consumer), Ok(()));
+                assert_eq!(laws.observe(now, &Told::TransactionEnds { transaction, commit: true }), Ok(()));
+                laws.observe(now, &Told::TransactionEnded { transaction, commit: true }).is_ok()
+            });
+            assert_eq!(passes, [true, is_excused], "{expired_before:?}");
+        }
+    }
+
+    #[test]
     fn a_loss_of_offsets_excuses_only_transactions_and_rival_generations_from_before_it() {
         // Each has its member, and the epochs in which that joined and in which it began.
         for (first, second, is_excused) in [
@@ -623,7 +648,7 @@ mod tests {
             let passes = [(1, first), (2, second)].map(|(number, (member, joined, began))| {
                 let transaction = TransactionName { number, id: 0, worker: number };
                 let (joined_in, began_in) = (Some(LeaderEpoch(joined)), Some(LeaderEpoch(began)));
-                let consumer = Consumer { member: (member, 1), joined_in, began_in };
+                let consumer = Consumer { member: (member, 1), joined_in, began_in, expired_before: None };
                 assert_eq!(laws.consumes(0, transaction, (0, -1), consumer), Ok(()));
                 laws.offsets_sent(transaction, 0, (7, 0));
                 assert_eq!(laws.observe(0, &Told::TransactionEnds { transaction, commit: true }), Ok(()));

@@ -67,7 +67,7 @@ impl Members {
             group_id: member.name.clone(),
             member_id: member.id.clone(),
             generation: member.epoch,
-            consumer: Consumer { member: (*number, member.epoch), joined_in: member.joined_in, began_in: None },
+            consumer: Consumer { member: (*number, member.epoch), joined_in: member.joined_in, ..Consumer::default() },
         })
     }
 

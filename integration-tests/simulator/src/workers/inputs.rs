@@ -2,6 +2,7 @@
 //! offset, and commits the next one under them. Any producer may serve any member, so only the group's coordinator keeps them apart.
 
 use super::worker::{News, READ_INDEX, Step};
+use crate::laws::Consumer;
 use crate::members::Membership;
 use crate::plan::{GroupPlan, Plan, Protocol};
 use crate::twists::Twist;
@@ -55,7 +56,7 @@ impl World {
             self.members.sleep_until(served.member, self.now + pause);
         }
         let consumer = worker.serves.as_ref().map(|served| served.consumer).unwrap_or_default();
-        let input = self.laws.input_after(self.now, group, offset);
-        self.laws.transactions.consumes(self.now, worker.name, (group, input), consumer)
+        let consumer = Consumer { expired_before: self.laws.offsets_expired_before(self.now, group), ..consumer };
+        self.laws.transactions.consumes(self.now, worker.name, (group, offset), consumer)
     }
 }
