@@ -334,7 +334,7 @@ impl Process {
     }
 
     fn show_offer(&self, at: TopicPartition, ask: &Ask, laws: &mut Laws) {
-        if let Ask::Append { batch, .. } | Ask::Idempotent { batch, .. } = ask
+        if let Ask::Append { batch, .. } | Ask::AppendUnderRules { batch, .. } | Ask::Idempotent { batch, .. } = ask
             && let Some(RoleName::Leader(epoch)) = self.core.partition(at).map(|it| it.replica().role())
         {
             laws.offered(at, epoch, batch);

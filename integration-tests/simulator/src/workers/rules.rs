@@ -9,7 +9,7 @@ use crate::wire::{Answer, Ask, Heard};
 use crate::world::World;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An attempt that breaks a rule.
 #[derive(Debug)]
@@ -26,6 +26,8 @@ pub(super) struct Rules {
     made_at: BTreeMap<Vec<u64>, Millis>,
     /// By call.
     objected: BTreeMap<u64, Objected>,
+    /// Where the retry of a committed batch was refused once.
+    refused: BTreeSet<(TransactionName, TopicPartition)>,
 }
 
 impl World {
@@ -45,7 +47,8 @@ impl World {
         Ask::AppendUnderRules { batch, made_at, patience, objection }
     }
 
-    /// Checks that no leader refuses a committed batch of an open transaction for a rule.
+    /// Checks that no leader keeps refusing a committed batch of an open transaction for a rule. The first refusal may be due to an abort
+    /// marker that is not committed yet. After that, the producer gets no confirmation for another attempt.
     pub(super) fn judge_objection(
         &mut self,
         call: u64,
@@ -57,7 +60,8 @@ impl World {
         let is_written = matches!(answer, Answer::Written { .. });
         self.laws.tally.saw_if(is_written, Sometimes::TransactionalRetryRecognisedDespiteRule);
         let is_known = was_committed && !self.laws.may_have_lost(at) && self.laws.transactions.goes_on(transaction, at);
-        let what = || format!("{at} has committed a batch of {transaction:?}, and refuses its retry with {code:?}");
-        holds(Law::RefusedNeverAppears, !is_known || *answer != Answer::Refused(code), what)
+        let is_refused = is_known && *answer == Answer::Refused(code);
+        let what = || format!("{at} has committed a batch of {transaction:?}, and refuses its retries with {code:?}");
+        holds(Law::RefusedNeverAppears, !is_refused || self.work.rules.refused.insert((transaction, at)), what)
     }
 }
