@@ -19,7 +19,7 @@ use super::process::{OLD_PRODUCER, partition_of_name};
 use super::sometimes::Sometimes;
 use super::told::{Told, TransactionName};
 use super::twists::Twist;
-use super::wire::{Ask, Asks, Event, Heard, Question, ToBroker};
+use super::wire::{Answer, Ask, Asks, Event, Heard, Question, ToBroker};
 use super::world::World;
 use broker_replica::input::Acks;
 use protocol::ids::{BrokerId, ConnectionId, Millis, TopicId, TopicPartition};
@@ -288,6 +288,10 @@ impl World {
         if self.faults && self.rng.below(1_000) < self.plan.net.loss {
             return;
         }
+        // Only the retry of a stored batch has to be recognised in spite of a rule.
+        if matches!(heard, Heard::Leader(Answer::Written { .. })) && self.twists(Twist::TransactionsBreakRules, 8) {
+            return;
+        }
         let slow = if Point::SlowClients.is_on(self.plan.buggify) { 200 } else { 6 };
         let delay = self.rng.between(1, slow);
         self.after(delay, Event::WorkerHears { worker, call, answer: Some(Box::new(heard)) });
@@ -373,6 +377,8 @@ impl World {
             return Ok(());
         }
         let (asks, pause) = (self.rng.chance(20), self.rng.between(20, 400));
+        // Without an open transaction, its id can expire meanwhile.
+        let pause = if self.twists(Twist::ShortExpiry, 3) { self.rng.between(3_000, 14_000) } else { pause };
         let member = self.free_member(number);
         let Some(worker) = self.work.all.get_mut(&number) else { return Ok(()) };
         worker.acts_at = self.now + pause;
