@@ -66,6 +66,7 @@ pub(super) fn start(
         stop.run_until_cancelled(async {
             tokio::join!(
                 urgent,
+                scrubber.pace_readers(),
                 scrubber.retry(),
                 scrubber.scrub_all(),
                 scrubber.search_unlisted(),
@@ -239,9 +240,17 @@ impl Scrubber {
             let (at, damage) = self.known.next_found().await;
             if self.look_at(at, &damage).await {
                 self.known.note_fruitless(at);
-                sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
+            } else {
+                self.known.done_with(at);
             }
-            self.known.done_with(at);
+        }
+    }
+
+    /// The pause after a failed search must not hold up the next partition, whose replica waits for its search before it gives way.
+    async fn pace_readers(&self) {
+        loop {
+            sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
+            self.known.end_pauses();
         }
     }
 

@@ -79,12 +79,17 @@ impl KnownDamage {
         self.reported.lock().get(&at) == Some(&true)
     }
 
-    /// That search has failed. Reads start no other until [`Self::done_with`].
+    /// That search has failed. Reads start no other until [`Self::end_pauses`].
     pub fn note_fruitless(&self, at: TopicPartition) {
         self.reported.lock().insert(at, false);
     }
 
-    /// Call this after [`Self::next_found`], or the partition reports nothing more.
+    /// Lets reads ask again for the searches that have failed.
+    pub fn end_pauses(&self) {
+        self.reported.lock().retain(|_, is_seeking| *is_seeking);
+    }
+
+    /// Call this or [`Self::note_fruitless`] after [`Self::next_found`], or the partition reports nothing more.
     pub fn done_with(&self, at: TopicPartition) {
         self.reported.lock().remove(&at);
     }
@@ -248,8 +253,12 @@ mod tests {
         assert!(!known.is_seeking(log) && seeks_after_read());
         known.note_fruitless(log);
         assert!(!seeks_after_read());
-        known.done_with(log);
+        known.end_pauses();
         assert!(!known.is_seeking(log) && seeks_after_read());
+        known.end_pauses();
+        assert!(known.is_seeking(log));
+        known.done_with(log);
+        assert!(!known.is_seeking(log));
     }
 
     #[test]
