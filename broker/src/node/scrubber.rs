@@ -347,6 +347,10 @@ impl Scrubber {
             tracing::warn!(partition = %at, %error, "all batches of a damaged place have to come from elsewhere");
             Vec::new()
         });
+        // If only the disk is damaged, the page cache has a sound copy, and it may be the last one.
+        if let Some(patch) = flaw.patch_from_remains(&remains) {
+            return Ok((patch, "the page cache".to_owned()));
+        }
         let (mut copies, mut sources) = (Vec::new(), Vec::new());
         let mut join = |batches: Vec<u8>, source: String| {
             if batches.is_empty() {

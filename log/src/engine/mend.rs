@@ -97,6 +97,13 @@ impl Flaw {
         storage.open(path).and_then(|file| read_up_to(&*file, from.position, len)).map_err(LogError::read(path))
     }
 
+    /// None unless the [remains](Self::remains) are sound, as they are when the page cache hides the damage.
+    pub fn patch_from_remains(&self, remains: &[u8]) -> Option<Patch> {
+        let mut batches = remains.to_vec();
+        self.identity.salt.restore(&mut batches);
+        self.patch(batches)
+    }
+
     /// Like [`Self::patch`], but each batch may come from any of the copies, or from the remains.
     pub fn join(&self, remains: &[u8], copies: &[Vec<u8>]) -> Option<Patch> {
         let Place::Batches { from, to } = self.place else { return None };

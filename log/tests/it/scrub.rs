@@ -85,6 +85,7 @@ fn three_logs_that_are_damaged_in_one_stretch_make_a_patch_together() {
         });
         let flaw = flaws(&log).remove(0);
         let (offsets, remains) = (flaw.needs().expect("batches are damaged").0, flaw.remains(&disk).expect("read"));
+        assert!(flaw.patch_from_remains(&remains).is_none(), "byte {byte}");
         let copies = [second, third].map(|it| it.read_remains(offsets.start, offsets.end).expect("read").to_vec());
         assert!(flaw.join(&remains, &copies[..1]).is_none() && flaw.join(&[], &copies).is_none(), "byte {byte}");
         let patch = flaw.join(&remains, &copies).unwrap_or_else(|| panic!("byte {byte} has no patch"));
@@ -196,6 +197,15 @@ fn a_regular_scrub_finds_damage_under_a_cached_patch_in_closed_and_idle_segments
         mend(&mut log, &again, &written(40_000, 0).1);
         assert_sound_after_power_failure(&disk, log);
     }
+}
+
+#[test]
+fn damage_under_the_page_cache_is_mended_without_another_copy() {
+    let (disk, mut log, flaw) = restarted_with_cached_patch(40_000, 9_000, true);
+    let again = look_again(&log, &flaw).expect("step").expect("the disk is still damaged");
+    let patch = again.patch_from_remains(&again.remains(&disk).expect("read")).expect("the cache is sound");
+    log.mend(patch).expect("write").expect("the log is unchanged").sync().expect("sync");
+    assert_sound_after_power_failure(&disk, log);
 }
 
 #[test]
