@@ -71,7 +71,7 @@ impl Log {
 
     /// Begins where damage was found. None if that is not in a segment which the log still has.
     ///
-    /// Its steps check the disk, even under appends, and the page cache too. One that finds nothing syncs the segment.
+    /// Its steps check the disk, even under appends, and the page cache too. One that finds nothing at its beginning syncs the segment.
     pub fn scrub_around(&self, damage: &Damage) -> Option<Scrub> {
         let base = segment_base(damage.file.file_name()?.to_str()?, "log")?;
         // A wrong chain hash is reported at the end of its stretch.
@@ -149,8 +149,10 @@ impl Scrub {
     /// Checks about a megabyte, up to the end of the first damage in it. Errors: a file cannot be opened now, and
     /// [fatal](LogError::is_fatal) ones after [`Log::scrub_around`].
     pub fn step(&mut self) -> Result<Scrubbed, LogError> {
+        // A second look begins one byte before its place.
+        let place = self.position + 1;
         let scrubbed = self.read_next()?;
-        if self.source == Source::Both && scrubbed.flaw.is_none() {
+        if self.source == Source::Both && scrubbed.flaw.as_ref().is_none_or(|flaw| flaw.damage.position > place) {
             // A killed process may have left a patch that a power failure would undo.
             let path = segment_path(&self.dir, self.identity.base);
             if let Some(file) = if_exists(self.storage.open(&path)).map_err(LogError::read(&path))? {
