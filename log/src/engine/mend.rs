@@ -15,6 +15,7 @@ use super::Log;
 use super::join::{Gap, candidates};
 use super::shared::SharedLogState;
 use crate::error::{Damage, LogError};
+use crate::limits::SCAN_CHUNK_BYTES;
 use crate::segment::{ChainPoint, Identity, chain_next, finalized_page, segment_path};
 use crate::storage::{Storage, StorageFile, read_up_to};
 
@@ -140,11 +141,12 @@ impl Log {
     }
 
     /// For a replica that is damaged, where [`Self::read_stored`] finds damage too: the batches with a right checksum, from the first
-    /// stretch that has any. No hash has confirmed them, so only [`Flaw::join`] can use them.
+    /// stretch that has any, within about a megabyte. No hash has confirmed them, so only [`Flaw::join`] can use them.
     pub fn read_remains(&self, mut from: u64, upto: u64) -> Result<Bytes, LogError> {
         self.shared.check()?;
         let first = self.frozen.keys().next().copied().or(self.active.as_ref().map(|active| active.index.base));
-        while first.is_some_and(|first| first <= from) && from < upto.min(self.end) {
+        let mut searched = 0;
+        while first.is_some_and(|first| first <= from) && from < upto.min(self.end) && searched < SCAN_CHUNK_BYTES {
             let segment = self.segment_at(from)?;
             let to = segment.index.chain_point_after(from);
             let Some(entry) = segment.index.floor(from).filter(|_| from < to.offset) else { break };
@@ -154,7 +156,7 @@ impl Log {
             if !found.is_empty() {
                 return Ok(found.into_iter().flat_map(|it| it.bytes).collect());
             }
-            from = to.offset;
+            (from, searched) = (to.offset, searched + stored.len());
         }
         Ok(Bytes::new())
     }
