@@ -16,7 +16,7 @@ use broker_engine::partition::end_of;
 use broker_replica::read::FetchQuery;
 use log::inspect::SegmentHeader;
 use log::storage::memory::MemStorage;
-use log::{Flaw, Log, Patch, Scrubbed};
+use log::{Flaw, Log, LogError, Patch, Scrubbed};
 use protocol::batch::Header;
 use protocol::ids::{BrokerId, TopicPartition};
 use std::ops::Range;
@@ -165,8 +165,12 @@ impl World {
             **peer != id && self.net.connects(self.net.broker(id), self.net.broker(**peer), self.now)
         };
         let Some(needs) = flaw.needs() else { return flaw.patch(Vec::new()) };
-        let mut peers = self.nodes.keys().filter(is_reached);
-        peers.find_map(|peer| flaw.patch(self.read_log_under(fault, *peer, at, |log| stored(log, needs.clone()))??))
+        let (remains, mut copies) = (flaw.remains(&self.nodes[&id].disk).unwrap_or_default(), Vec::new());
+        self.nodes.keys().filter(is_reached).find_map(|peer| {
+            let copy = self.read_log_under(fault, *peer, at, |log| stored(log, needs.clone()));
+            copies.push(copy.filter(|batches| !batches.is_empty())?);
+            flaw.join(&remains, &copies)
+        })
     }
 
     fn read_log<T>(&self, id: BrokerId, at: TopicPartition, read: impl FnOnce(&Log) -> T) -> Option<T> {
@@ -229,13 +233,18 @@ fn flaws(log: &Log) -> Vec<Flaw> {
     found
 }
 
-/// A replica's batches with these offsets, up to about `bytes`.
-fn stored(log: &Log, (mut offsets, bytes): (Range<u64>, usize)) -> Option<Vec<u8>> {
+/// A replica's batches with these offsets, up to about `bytes`, as far as damage has left them.
+fn stored(log: &Log, (mut offsets, bytes): (Range<u64>, usize)) -> Vec<u8> {
     let mut batches = Vec::new();
     while !offsets.is_empty() && batches.len() < bytes {
-        let part = log.read_stored(offsets.start, 1 << 20, offsets.end).ok()?;
-        offsets.start = end_of(&part)?;
+        let part = match log.read_stored(offsets.start, 1 << 20, offsets.end) {
+            Err(LogError::Damaged(_)) => log.read_remains(offsets.start, offsets.end),
+            read => read,
+        }
+        .unwrap_or_default();
+        let Some(end) = end_of(&part) else { break };
+        offsets.start = end;
         batches.extend_from_slice(&part);
     }
-    Some(batches)
+    batches
 }
