@@ -259,7 +259,11 @@ async fn load(archive: &Archive, keeper: &Keeper, cut: u64) -> Result<Reviewed, 
 
 /// It reports no damage, since the window's first cut has a finding already.
 async fn load_later(archive: &Archive, cut: u64) -> Result<Reviewed, ArchiveError> {
-    let cut = cut.max(archive.floor().await?);
+    // An error would have this review repeated ahead of all others, for as long as the floors alone cannot be listed.
+    let Ok(floor) = archive.floor().await else {
+        return check::expect_history(archive).await.map(|()| Reviewed::NotKept);
+    };
+    let cut = cut.max(floor);
     let bytes = match archive.read_cut_or_spare(cut).await {
         // It needs the cut before it, which is spoiled.
         Ok(stored) if stored.cut.full < cut => return Ok(Reviewed::Spoiled { cut, bytes: stored.size }),

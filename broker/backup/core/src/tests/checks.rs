@@ -383,6 +383,16 @@ fn a_pass_goes_on_with_the_very_first_cut_that_can_be_loaded() {
 }
 
 #[test]
+fn floors_that_cannot_be_listed_end_the_search_for_a_later_cut_and_hold_up_no_other_review() {
+    let (world, _running) = backed_up();
+    let refusal = Fault::Before(StoreError::Refused("no right".to_owned()));
+    world.store.set_faults(move |_, name| name.contains("/floors").then(|| refusal.clone()));
+    let outcome = |review| block_on(review::run(&world.archive, &Attempt { review, mends: true })).unwrap();
+    assert!(matches!(outcome(Review::Load(review::Keeper::Window)), Reviewed::Damaged { .. }));
+    assert!(matches!(outcome(Review::LoadLater(0)), Reviewed::NotKept));
+}
+
+#[test]
 fn a_copy_names_the_prefixes_of_its_producer_ids() {
     let (mut world, mut running) = backed_up();
     world.log(1).others = 4..6;
