@@ -125,7 +125,8 @@ impl<'a> Pair<'a> {
         Self { ports, connections, versions, names, report, seed, prefix, case: String::new(), random, is_apart: false }
     }
 
-    /// A group that is created again has the same epochs in Kafka, and others in Seawall.
+    /// When a member joins, Kafka may repeat an epoch where Seawall has a new one: if the group was deleted, or an expression is not
+    /// resolved yet.
     pub(crate) fn forget_epochs(&mut self) {
         self.names.forget_epochs();
     }

@@ -38,6 +38,7 @@ pub(super) fn live(world: &mut World<'_>) {
         (format!("{}consumers", world.prefix), Uuid::from_u128(world.below(1 << 40).into()).to_string());
     let topic = world.topic();
     let request = joins(world, &group, &member, &topic);
+    world.pair.forget_epochs();
     let response = world.pair.ask_in(VERSION, &request);
     if response.error_code != 0 {
         return;

@@ -246,7 +246,4 @@ pub(super) fn delete(world: &mut World<'_>) {
     let name = world.one_of(&["alone", "offsets-1", "offsets-2", "missing", "consumers"]);
     let group = if world.chance(10) { String::new() } else { format!("{}{name}", world.prefix) };
     world.pair.ask(&DeleteGroupsRequest { groups_names: vec![group] });
-    if name == "consumers" {
-        world.pair.forget_epochs();
-    }
 }
