@@ -249,12 +249,23 @@ fn join(version: i16, instance: Option<&str>) -> Vec<u8> {
     written(version, &request)
 }
 
-/// The id that the first member of a group gets, which is always the same here.
-fn first_member(joins: &[u8]) -> String {
+/// The answer to the first member of a group. Its id and its epoch are always the same here.
+fn first_answer(joins: &[u8]) -> Option<Response> {
     let mut attacked = Attacked::begun();
     let (header, request) = asked(&Bytes::copy_from_slice(joins)).expect("a request to join");
     attacked.hear(&header, request);
-    match attacked.answers.pop() {
+    attacked.answers.pop()
+}
+
+fn first_epoch(joins: &[u8]) -> i32 {
+    match first_answer(joins) {
+        Some(Response::ConsumerHeartbeat(response)) => response.member_epoch,
+        other => panic!("a member joined, and was told {other:?}"),
+    }
+}
+
+fn first_member(joins: &[u8]) -> String {
+    match first_answer(joins) {
         Some(Response::Join(response)) => response.member_id,
         other => panic!("a member joined, and was told {other:?}"),
     }
@@ -323,11 +334,13 @@ fn assigned() -> Vec<Vec<u8>> {
         written(1, &request)
     };
     let asks = ConsumerGroupDescribeRequest { group_ids: vec!["g".to_owned()], ..Default::default() };
+    let joins = heartbeat("m1", 0, Some("t"), None);
+    let epoch = first_epoch(&joins);
     vec![
-        heartbeat("m1", 0, Some("t"), None),
+        joins,
         heartbeat("m2", 0, None, Some("t.*|[a-c]+")),
-        heartbeat("m1", 1, None, None),
-        commit("m1", 1),
+        heartbeat("m1", epoch, None, None),
+        commit("m1", epoch),
         written(1, &asks),
         heartbeat("m2", -1, None, None),
         heartbeat("m1", -1, None, None),
