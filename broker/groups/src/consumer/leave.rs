@@ -31,15 +31,9 @@ pub(crate) fn leave(
     let member =
         known.map_err(|error| (error, format!("group {} has no member {id} with this instance id", step.group)))?;
     if is_temporary {
-        // A static member keeps its partitions until its session expires. Their assignment epochs are reset to 0, so
-        // that its commits stay valid whichever member epoch they carry.
-        let assigned = member.current.assigned.keys().map(|partition| (*partition, 0)).collect();
-        let current = CurrentAssignment {
-            epoch: STATIC_MEMBER_LEFT_EPOCH,
-            assigned,
-            revoking: BTreeMap::new(),
-            ..member.current.clone()
-        };
+        // A static member keeps its partitions until its session expires.
+        let current =
+            CurrentAssignment { epoch: STATIC_MEMBER_LEFT_EPOCH, revoking: BTreeMap::new(), ..member.current.clone() };
         consumer.write(step, Change::CurrentAssignment(id.clone(), Some(current.written())));
     } else {
         remove(group, step, &BTreeSet::from([id.clone()]));

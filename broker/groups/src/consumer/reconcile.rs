@@ -130,6 +130,11 @@ impl CurrentAssignment {
         if goal.owns_any(revoking.keys()) {
             return self.at(self.epoch, MemberState::UnrevokedPartitions, assigned, revoking);
         }
+        // A static member that returns, or replaces another, starts from the committed offsets. What was read in earlier epochs, or in an
+        // earlier group of this name, must not be committed any more.
+        if self.epoch <= 0 {
+            assigned = assigned.into_keys().map(|partition| (partition, goal.epoch)).collect();
+        }
         let mut state = MemberState::Stable;
         for partition in goal.target.iter().filter(|partition| shall_have(partition)) {
             if assigned.contains_key(partition) {

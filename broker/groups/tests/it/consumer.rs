@@ -36,7 +36,7 @@ impl Member {
         member
     }
 
-    fn join_as(world: &mut World, id: &str, instance: &str) -> Self {
+    pub(crate) fn join_as(world: &mut World, id: &str, instance: &str) -> Self {
         let mut member = Self { id: id.to_owned(), instance: Some(instance.to_owned()), ..Self::default() };
         member.beat(world);
         member

@@ -167,6 +167,31 @@ fn a_member_that_joins_a_new_group_of_the_same_name_cannot_commit_what_it_read_i
 }
 
 #[test]
+fn a_static_member_that_returns_cannot_commit_with_an_epoch_from_before_its_return() {
+    for id in ["a", "successor"] {
+        let mut world = World::new();
+        let away = Member::join_as(&mut world, "a", "pod");
+        assert_eq!(away.leave(&mut world, -2), 0);
+        assert_eq!(Member::join(&mut world, "b").leave(&mut world, -1), 0);
+        let mut back = Member::join_as(&mut world, id, "pod");
+        let returned = back.epoch;
+        assert_eq!(Member::join(&mut world, "c").leave(&mut world, -1), 0);
+        back.beat(&mut world);
+        assert!(away.epoch < returned && returned < back.epoch);
+        world.fail_over();
+        let needed = world.send_offsets(request(0, 1), None).expect_err("nobody has confirmed it");
+        // The first epoch stands for one of an earlier group of this name.
+        let errors = [1, away.epoch, returned, back.epoch].map(|epoch| {
+            let member_id = id.to_owned();
+            let named = TxnOffsetCommitRequest { member_id, generation_id_or_member_epoch: epoch, ..request(0, 1) };
+            world.send_offsets(named, Some(needed))
+        });
+        let refused = Ok(KafkaError::IllegalGeneration.code());
+        assert_eq!(errors, [refused, refused, Ok(0), Ok(0)], "as {id}");
+    }
+}
+
+#[test]
 fn only_members_of_the_newest_generation_commit_with_a_transaction_if_they_say_who_they_are() {
     let mut world = World::new();
     let (members, generation) = world.classic_members(1);
