@@ -168,6 +168,9 @@ pub const BULK_BYTES_MIN: usize = 32 * 1024;
 /// Longest text in an error, bytes: message and details have to fit the limit for trailers.
 pub const ERROR_TEXT_BYTES_MAX: usize = 1_024;
 
+/// Topics in `schema.topic`, one for each schema registry. A broker remembers what it has read of each one that it leads.
+pub const SCHEMA_TOPICS_MAX: usize = 16;
+
 /// Areas in `leader.locality` or `observers`: as many as the data centres that `min.insync.dcs` can ask for.
 pub const AREAS_MAX: usize = 16;
 /// Observers of one partition in one area. Each costs its leader as much traffic as a replica.

@@ -8,7 +8,7 @@ use protocol::metadata::image::MetadataImage;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore};
 use tokio::time::Instant;
 use transport::budget::{Budget, Held};
 use transport::limits::{BUDGET_PATIENCE_MS, BUDGET_WAITERS_MAX};
@@ -51,9 +51,27 @@ pub struct Context {
     pub schema_ids: SchemaIds,
 }
 
-/// What this broker has read of `schema.topic` as its leader, for each of the registry's contexts. The flag marks scans of the whole log.
+/// What this broker has read of a registry's topic as its leader, for each context. The flag marks scans of the whole log.
+pub(crate) type Scans = BTreeMap<(bool, String), Scan>;
+
+/// The scans of the topics in `schema.topic`. Each topic has its own lock, so one that cannot commit holds up no other registry.
 #[derive(Debug, Clone, Default)]
-pub struct SchemaIds(pub(crate) Arc<Mutex<BTreeMap<(bool, String), Scan>>>);
+pub struct SchemaIds(Arc<Mutex<BTreeMap<TopicId, Arc<Mutex<Scans>>>>>);
+
+impl SchemaIds {
+    /// Locks the scans of a topic. Those of topics that have left the list are forgotten once nobody uses them.
+    pub(crate) async fn lock(&self, image: &MetadataImage, topic: TopicId) -> OwnedMutexGuard<Scans> {
+        let scans = {
+            let mut known = self.0.lock().await;
+            if !known.contains_key(&topic) {
+                let is_listed = |id: TopicId| image.schema_topics().any(|listed| listed.id == id);
+                known.retain(|id, scans| Arc::strong_count(scans) > 1 || is_listed(*id));
+            }
+            Arc::clone(known.entry(topic).or_default())
+        };
+        scans.lock_owned().await
+    }
+}
 
 /// Parses the per-partition parts of a request. An invalid part gets its own error, and does not fail the whole
 /// request.

@@ -182,10 +182,10 @@ pub const SCHEMA_SKIP_MS: u64 = 5_000;
 /// The pause between a leader's attempts to skip schema ids, ms. A registration within it may fail once.
 pub const SCHEMA_SKIP_RETRY_MS: u64 = 50;
 
-/// A `schema.topic` that begins with this many records in another format is not a registry's, and is not read further.
+/// A topic in `schema.topic` that begins with this many records in another format is not a registry's, and is not read further.
 pub const SCHEMA_FORMAT_RECORDS: usize = 1_000;
 
-/// Contexts of a schema registry in one batch, and that the leader of `schema.topic` remembers. It reads its log again for others.
+/// Contexts of a schema registry in one batch, and that the leader of its topic remembers. It reads its log again for others.
 pub const SCHEMA_CONTEXTS_MAX: usize = 256;
 /// Longest prefix of such a context, bytes, so that those that are remembered take little memory.
 pub const SCHEMA_CONTEXT_BYTES_MAX: usize = 1_024;

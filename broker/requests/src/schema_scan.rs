@@ -1,4 +1,4 @@
-//! Decides from the records of `schema.topic` whether ids have to be skipped, and how many. It never parses a schema.
+//! Decides from the records of a topic in `schema.topic` whether ids have to be skipped, and how many. It never parses a schema.
 //!
 //! In the format of Confluent's registry, keys and values are JSON. Every key has a `keytype`, and the value for the type `SCHEMA`
 //! has an `id`. A registry gives out the highest id that it has read plus one, and counts deleted schemas.
@@ -11,6 +11,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::recovery::epoch_floor;
+use protocol::metadata::topics::Topic;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +27,7 @@ const SUBJECT: &str = "_seawall_skipped_ids_";
 /// The beginning of 2026, in seconds since 1970.
 const CLOCK_ORIGIN: i64 = 1_767_225_600;
 
-/// One leadership of `schema.topic`.
+/// One leadership of a topic in `schema.topic`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Term {
     pub(crate) at: TopicPartition,
@@ -37,8 +38,10 @@ pub(crate) struct Term {
 }
 
 impl Term {
-    pub(crate) fn of(image: &MetadataImage) -> Option<Self> {
-        let topic = image.topics.by_name(image.schema_topic()).filter(|topic| !topic.is_written_by_brokers())?;
+    pub(crate) fn of(image: &MetadataImage, topic: &Topic) -> Option<Self> {
+        if topic.is_written_by_brokers() {
+            return None;
+        }
         let (at, partition) = (TopicPartition { topic: topic.id, partition: 0 }, topic.partition(0)?);
         let epoch = partition.leader_epoch;
         // Older releases began new partitions below the floor of their incarnation.
@@ -285,8 +288,8 @@ impl Scan {
             return Ok(());
         }
         let limit = format!(
-            "below {end}, up to which a failover or a restore would skip the ids of lost schemas; to import higher ones, make \
-             schema.topic empty meanwhile"
+            "below {end}, up to which a failover or a restore would skip the ids of lost schemas; to import higher ones, take \
+             the topic out of schema.topic meanwhile"
         );
         Err(ApiError::bad(ErrorCode::UnsupportedBatch, "schema id", id, limit))
     }
@@ -324,7 +327,8 @@ impl Scan {
             && let Some(id) = ids.find(|id| highest < *id)
         {
             let limit = format!(
-                "up to {highest}: later ones may be those of lost schemas, and none are left to skip; an empty schema.topic accepts that"
+                "up to {highest}: later ones may be those of lost schemas, and none are left to skip; taking the topic out \
+                 of schema.topic accepts that"
             );
             return Err(ApiError::bad(ErrorCode::UnsupportedBatch, "schema id", id, limit));
         }

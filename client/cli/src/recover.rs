@@ -364,8 +364,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<Exit
 
 /// The warning for a new incarnation that begins with this image, if it has the topic of a schema registry.
 pub(super) fn lost_schemas(image: &MetadataImage) -> Option<String> {
-    let topic = &image.topics.by_name(image.schema_topic())?.name;
-    Some(format!("if brokers that are gone have newer records of {topic}, {LOST_SCHEMAS}"))
+    let topics = image.schema_topics().map(|topic| topic.name.as_str()).collect::<Vec<_>>().join(" or ");
+    (!topics.is_empty()).then(|| format!("if brokers that are gone have newer records of {topics}, {LOST_SCHEMAS}"))
 }
 
 fn refused(text: String) -> Failure {

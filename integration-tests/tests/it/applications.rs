@@ -8,6 +8,9 @@ use serde_json::{Value, json};
 
 const COMPACTED: &str = "--partitions 1 --config cleanup.policy=compact";
 const REGISTER: &str = "produce _schemas --key-delimiter |";
+/// The topics of two registries, each with the last id that survives. The first loses an id that the second still has.
+const REGISTRIES: [(&str, u64); 2] = [("_schemas", 1), ("shop.schemas", 2)];
+const NAME_REGISTRIES: &str = "config set schema.topic=_schemas,shop.schemas";
 
 fn values(cli: &Cli, topic: &str) -> Vec<String> {
     cli.consume_lines(topic).lines().map(str::to_owned).collect()
@@ -21,22 +24,45 @@ fn schema(id: u64) -> String {
 }
 
 fn schemas(cli: &Cli) -> Vec<Value> {
-    values(cli, "_schemas").iter().map(|value| serde_json::from_str(value).expect("JSON")).collect()
+    schemas_in(cli, "_schemas")
+}
+
+fn schemas_in(cli: &Cli, topic: &str) -> Vec<Value> {
+    values(cli, topic).iter().map(|value| serde_json::from_str(value).expect("JSON")).collect()
 }
 
 fn register(cli: &Cli, id: u64) {
-    cli.produce_lines("_schemas", &schema(id), &["--key-delimiter", "|"]);
+    register_in(cli, "_schemas", id);
+}
+
+fn register_in(cli: &Cli, topic: &str, id: u64) {
+    cli.produce_lines(topic, &schema(id), &["--key-delimiter", "|"]);
+}
+
+fn assert_skipped(cli: &Cli, lost: u64) {
+    assert_skipped_in(cli, "_schemas", lost);
 }
 
 /// Checks that a registry cannot give out the lost id again, and goes on far above it.
-fn assert_skipped(cli: &Cli, lost: u64) {
-    let output = cli.cli_with(REGISTER, schema(lost).as_bytes());
+fn assert_skipped_in(cli: &Cli, topic: &str, lost: u64) {
+    let output = cli.cli_with(&format!("produce {topic} --key-delimiter |"), schema(lost).as_bytes());
     assert!(stderr(&output).contains("schema id"), "id {lost} is given out twice: {output:?}");
     let is_default = |schema: &Value| !schema["subject"].to_string().contains(":.");
-    let skip = schemas(cli).into_iter().rfind(is_default).expect("the topic has a skip record");
+    let skip = schemas_in(cli, topic).into_iter().rfind(is_default).expect("the topic has a skip record");
     let id = skip["id"].as_u64().expect("it has an id");
     assert!(id > lost + 9_000 && skip["deleted"] == true, "{skip}");
-    register(cli, id + 1);
+    register_in(cli, topic, id + 1);
+}
+
+/// Checks that each of the two registries gets one skip record before anybody writes, and cannot give out its lost id again.
+fn assert_both_skipped(cli: &Cli) {
+    for (topic, kept) in REGISTRIES {
+        eventually("ids are skipped before anybody writes", || {
+            let found = schemas_in(cli, topic);
+            if found.len() == 2 { Ok(()) } else { Err(format!("{topic}: {found:?}")) }
+        });
+        assert_skipped_in(cli, topic, kept + 1);
+    }
 }
 
 #[test]
@@ -115,6 +141,50 @@ fn a_schema_id_that_a_restore_has_lost_is_not_given_out_again() {
         if found.len() > 3 { Ok(()) } else { Err(format!("{found:?}")) }
     });
     assert_skipped(&node, 2);
+}
+
+#[test]
+fn a_failover_skips_the_lost_ids_of_each_registry() {
+    let pair = Pair::start(program(), 1);
+    let Pair { east, west, .. } = &pair;
+    for region in pair.both() {
+        region.run(NAME_REGISTRIES);
+    }
+    for (topic, kept) in REGISTRIES {
+        east.run(&format!("topic create {topic} {COMPACTED}"));
+        register_in(east, topic, kept);
+    }
+    west.run("link create dr --peer east --topics *");
+    west.await_caught_up(2);
+    pair.cut();
+    for (topic, kept) in REGISTRIES {
+        register_in(east, topic, kept + 1);
+    }
+    east.kill_all();
+    west.run("link failover dr --yes");
+    assert_both_skipped(west);
+}
+
+#[test]
+fn a_restore_skips_the_lost_ids_of_each_registry() {
+    let cluster = TestCluster::start(program(), &Options { controllers: 1, ..Options::default() });
+    let folder = tempfile::tempdir().expect("a temporary folder can be made");
+    cluster.run(NAME_REGISTRIES);
+    for (topic, kept) in REGISTRIES {
+        cluster.run(&format!("topic create {topic} {COMPACTED}"));
+        register_in(&cluster, topic, kept);
+    }
+    let store = Store::start_backup(&cluster, folder.path());
+    cluster.run("backup pin last");
+    for (topic, kept) in REGISTRIES {
+        register_in(&cluster, topic, kept + 1);
+    }
+    let plan = cluster.run("backup restore --store far --pin last --topic shop.schemas --as old -o json");
+    assert!(plan.contains("ids of lost schemas") && plan.contains("add the restored topic to schema.topic"), "{plan}");
+    cluster.kill_all();
+
+    let node = store.restore_all("last");
+    assert_both_skipped(&node);
 }
 
 #[test]

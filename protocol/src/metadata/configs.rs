@@ -20,7 +20,7 @@ use crate::batch::Compression;
 use crate::error::{ApiError, ErrorCode};
 use crate::limits::{AREA_OBSERVERS_MAX, AREAS_MAX, SUPER_USERS_BYTES_MAX};
 use crate::locality::is_area;
-use cut_order::{CUT_ORDER, SCHEMA_TOPIC, SCHEMA_TOPIC_DEFAULT};
+use cut_order::{CUT_ORDER, SCHEMA_TOPIC, SCHEMA_TOPIC_DEFAULT, are_schema_topics};
 use throttles::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIRS_RATE, REPLICA_LIST};
 
 /// Type and allowed values of a key.
@@ -272,8 +272,8 @@ pub const SCHEMA: &[Definition] = &[
          ahead of them, and a failover takes it back to the cut. With auto, compacted topics with offsets in their name \
          come before, and schema.topic after")
         .needs(Feature::CutOrder),
-    cluster(SCHEMA_TOPIC, Kind::Text { allowed: "the name of a topic, or nothing", accepts: is_topic_or_empty }, SCHEMA_TOPIC_DEFAULT)
-        .doc("The topic of a schema registry. After a restore, a failover or an unclean election it gets a placeholder, so \
+    cluster(SCHEMA_TOPIC, Kind::Text { allowed: "up to 16 different topic names, separated by commas, or nothing", accepts: are_schema_topics }, SCHEMA_TOPIC_DEFAULT)
+        .doc("The topics of schema registries. After a restore, a failover or an unclean election each gets a placeholder, so \
          that the ids of lost schemas are not given out again")
         .needs(Feature::CutOrder),
     cluster(FOLLOW_KAFKA_DELETIONS, BOOLEAN, "false")
@@ -453,10 +453,6 @@ pub const SCHEMA: &[Definition] = &[
         .without_cluster_default()
         .doc("Must be false, as in a Kafka cluster without tiered storage"),
 ];
-
-fn is_topic_or_empty(name: &str) -> bool {
-    name.is_empty() || (super::names::check_form(name).is_ok() && !super::names::is_of_a_cluster(name))
-}
 
 fn is_gzip_level(text: &str) -> bool {
     text.len() <= 32 && text.parse::<i32>().is_ok_and(|level| level == -1 || (1..=9).contains(&level))

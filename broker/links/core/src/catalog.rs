@@ -109,7 +109,7 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
         deleted_topics: image.topics.deleted().filter(is_selected).map(|topic| topic_id_bytes(topic.id)).collect(),
         group_configs: groups.collect(),
         state_topics_left_out: crate::state_topics::left_out(image, terms, peer_cluster),
-        schema_topic: image.schema_topic().to_owned(),
+        schema_topic: image.schema_topic_list().to_owned(),
         lists_own_configs: true,
         incarnation: Some(image.cluster.incarnation),
         lossless_lineage: image.cluster.lossless_lineage(),

@@ -1,7 +1,7 @@
 //! Finds the topics with offsets or schemas that a link leaves behind. A topic that its terms exclude is left out on purpose.
 
 use protocol::ids::LinkId;
-use protocol::metadata::configs::cut_order::{CutOrder, LOST_SCHEMAS};
+use protocol::metadata::configs::cut_order::{CutOrder, LOST_SCHEMAS, names_schema_topic, schema_topic_names};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::Terms;
 use protocol::metadata::topics::Topic;
@@ -70,21 +70,25 @@ pub(crate) fn compacted_offsets(
     })
 }
 
-/// The warning for a failover of the topic with the schemas.
-pub(crate) fn lost_schemas(image: &MetadataImage, outcomes: &[PartitionOutcome]) -> Option<String> {
-    let PartitionOutcome { topic, end, .. } = outcomes.iter().find(|outcome| outcome.topic == image.schema_topic())?;
-    Some(format!("topic {topic} may lose what the source has from offset {end} on: {LOST_SCHEMAS}"))
+/// The warnings for a failover of topics with schemas, one for each.
+pub(crate) fn lost_schemas(image: &MetadataImage, outcomes: &[PartitionOutcome]) -> Vec<String> {
+    let warning = |name: &str| {
+        let PartitionOutcome { topic, end, .. } = outcomes.iter().find(|outcome| outcome.topic == name)?;
+        Some(format!("topic {topic} may lose what the source has from offset {end} on: {LOST_SCHEMAS}"))
+    };
+    schema_topic_names(image.schema_topic_list()).filter_map(warning).collect()
 }
 
 /// What a mirror finds in the catalog of its source.
 pub(crate) fn concerns(image: &MetadataImage, terms: &Terms, peer_cluster: &str, catalog: &Catalog) -> Vec<Concern> {
     let names = catalog.state_topics_left_out.iter().filter(|name| is_overlooked(image, terms, peer_cluster, name));
     let mut concerns: Vec<_> = names.take(FINDINGS_LISTED_MAX).map(|name| Concern::left_out(name)).collect();
-    let theirs = &catalog.schema_topic;
-    if theirs != image.schema_topic() && catalog.topics.iter().any(|topic| topic.name == *theirs) {
+    let only_theirs =
+        schema_topic_names(&catalog.schema_topic).filter(|name| !names_schema_topic(image.schema_topic_list(), name));
+    for theirs in only_theirs.filter(|name| catalog.topics.iter().any(|topic| topic.name == *name)) {
         concerns.push(Concern {
             topic: shown(theirs),
-            what: "is schema.topic at the source but not here, so schema ids may be given out twice after a failover",
+            what: "is in schema.topic at the source but not here, so schema ids may be given out twice after a failover",
             cure: "give schema.topic the same value in both clusters",
         });
     }
@@ -134,5 +138,20 @@ mod tests {
         source.create(id(7), "shop.schemas");
         source.set(ConfigResource::Cluster, "schema.topic", "shop.schemas");
         assert_eq!(named(&source, &excluding), ["shop.schemas"], "the mirror has another schema.topic");
+    }
+
+    #[test]
+    fn each_registry_that_only_the_source_knows_is_named() {
+        let (mut source, mut mirror) = (Cluster::new(1), Cluster::new(2));
+        source.create(id(1), "shop.a");
+        source.create(id(2), "shop.b");
+        source.set(ConfigResource::Cluster, "schema.topic", "shop.a,shop.b");
+        let catalog = crate::catalog::of_image(&source.image, &terms(), None, &OVER_TLS);
+        for (here, expected) in [("_schemas", "shop.a shop.b"), ("shop.a", "shop.b"), ("shop.b,other,shop.a", "")] {
+            mirror.set(ConfigResource::Cluster, "schema.topic", here);
+            let found = concerns(&mirror.image, &terms(), "east", &catalog);
+            let named: Vec<_> = found.into_iter().map(|concern| concern.topic).collect();
+            assert_eq!(named.join(" "), expected);
+        }
     }
 }

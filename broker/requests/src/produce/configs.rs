@@ -13,7 +13,7 @@ struct Remembered {
     /// No other image can get this one's address while a weak reference exists.
     image: Weak<MetadataImage>,
     configs: BTreeMap<TopicId, TopicConfig>,
-    schema_topic: Option<TopicId>,
+    schema_topics: Vec<TopicId>,
 }
 
 thread_local! {
@@ -26,14 +26,14 @@ pub(super) fn topic_config(image: &Arc<MetadataImage>, topic: TopicId) -> TopicC
 }
 
 pub(super) fn is_schema_topic(image: &Arc<MetadataImage>, topic: TopicId) -> bool {
-    recall(image, |remembered| remembered.schema_topic == Some(topic))
+    recall(image, |remembered| remembered.schema_topics.contains(&topic))
 }
 
 fn recall<T>(image: &Arc<MetadataImage>, read: impl FnOnce(&mut Remembered) -> T) -> T {
     REMEMBERED.with_borrow_mut(|remembered| {
         if remembered.image.as_ptr() != Arc::as_ptr(image) {
-            let schema_topic = image.topics.by_name(image.schema_topic()).map(|topic| topic.id);
-            *remembered = Remembered { image: Arc::downgrade(image), configs: BTreeMap::new(), schema_topic };
+            let schema_topics = image.schema_topics().map(|topic| topic.id).collect();
+            *remembered = Remembered { image: Arc::downgrade(image), configs: BTreeMap::new(), schema_topics };
         }
         read(remembered)
     })

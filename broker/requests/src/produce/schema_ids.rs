@@ -1,22 +1,22 @@
 //! Keeps a schema registry from giving out ids again that its topic has lost. `schema_scan` decides; this reads the log and appends.
 //!
-//! Invariant: after a restore, a failover or an unclean election, `schema.topic` takes no record of a client until a skip record
-//! with a much higher id is committed. The skip record is the only state: every leader looks for it in its log, so it does not
-//! matter where a crash interrupts this.
+//! Invariant: after a restore, a failover or an unclean election, a topic in `schema.topic` takes no record of a client until a skip
+//! record with a much higher id is committed in it. The skip record is the only state: every leader looks for it in its log, so it does
+//! not matter where a crash interrupts this.
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
+use protocol::limits::SCHEMA_TOPICS_MAX;
 use protocol::metadata::image::MetadataImage;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use transport::{clock, machine};
 
-use crate::context::stopping;
+use crate::context::{Scans, stopping};
 use crate::fetch::{Fetch, FetchPartition, fetch};
 use crate::limits::{SCHEMA_CONTEXTS_MAX, SCHEMA_SKIP_MS, SCHEMA_SKIP_RETRY_MS};
 use crate::produce::{self, Acks, Examined, Produce, ProduceReply};
@@ -31,12 +31,18 @@ use broker_replica::read::FetchQuery;
 
 /// Skips ids as soon as this broker can, because a registry chooses an id before it writes.
 pub async fn watch(me: BrokerId, context: Context, stop: CancellationToken) {
+    join_all((0..SCHEMA_TOPICS_MAX).map(|place| watch_topic(me, &context, &stop, place))).await;
+}
+
+/// Watches whichever topic has this place in the list, so that no registry waits for another.
+async fn watch_topic(me: BrokerId, context: &Context, stop: &CancellationToken, place: usize) {
     let mut applied = context.images.subscribe();
     loop {
         let image = context.images.load();
-        let term = Term::of(&image).filter(|term| term.leader == me && term.may_have_lost());
+        let term = image.schema_topics().nth(place).and_then(|topic| Term::of(&image, topic));
+        let term = term.filter(|term| term.leader == me && term.may_have_lost());
         let outcome = match term {
-            Some(term) => settle_all(&context, &image, term).await,
+            Some(term) => settle_all(context, &image, term).await,
             None => Ok(()),
         };
         drop(image);
@@ -58,8 +64,8 @@ async fn settle_all(context: &Context, image: &MetadataImage, term: Term) -> Res
     Ok(())
 }
 
-/// Holds a checked batch for `schema.topic` until ids are skipped, and refuses it if it has one of them, or one that the next skip
-/// would not cover.
+/// Holds a checked batch for a topic in `schema.topic` until ids are skipped, and refuses it if it has one of them, or one that the
+/// next skip would not cover.
 pub(crate) fn admit<'a>(
     context: &'a Context,
     image: &'a MetadataImage,
@@ -76,14 +82,15 @@ async fn admit_unboxed(
     at: TopicPartition,
     batch: Bytes,
 ) -> Result<(), ApiError> {
-    let Some(term) = Term::of(image).filter(|term| term.at == at) else { return Ok(()) };
+    let term = image.topics.get(at.topic).and_then(|topic| Term::of(image, topic));
+    let Some(term) = term.filter(|term| term.at == at) else { return Ok(()) };
     if term.may_have_lost() {
         refuse_skipped(context, image, term, batch.clone()).await?;
     }
     let now_ms = context.wall.time().ms;
     for (prefix, id) in decode(context, move || schema_scan::high_ids(&batch, now_ms)).await?? {
         let read_all = async {
-            let mut known = context.schema_ids.0.lock().await;
+            let mut known = context.schema_ids.lock(image, at.topic).await;
             let scan = scan_of(&mut known, term.after_next_loss(), &prefix);
             // Further records only raise the limit.
             if scan.check_covered(id, now_ms).is_err() {
@@ -147,7 +154,7 @@ async fn while_writable(
     let closure = link
         .and_then(|link| write_refusal(link.writing(context.lease.topic_permit(link.id, term.at.topic), clock::now())));
     if let Some((link, code)) = link.zip(closure) {
-        let (topic, state) = (image.schema_topic(), link.state.name());
+        let (topic, state) = (name_of(image, term), link.state.name());
         let text = format!("topic {topic} belongs to link {}, which is {state} and takes no writes now", link.name);
         return Err(ApiError::new(code, text));
     }
@@ -158,13 +165,17 @@ async fn while_writable(
             ErrorCode::NotLeader | ErrorCode::NotEnoughReplicas | ErrorCode::TopicRestoring => error.code,
             _ => ErrorCode::LeaderNotAvailable,
         };
-        let topic = image.schema_topic();
+        let topic = name_of(image, term);
         ApiError::new(code, format!("topic {topic} takes writes once lost schema ids are skipped: {}", error.message))
     })
 }
 
+fn name_of(image: &MetadataImage, term: Term) -> &str {
+    &image.topics.get(term.at.topic).expect("the term is from this image").name
+}
+
 /// Each context has two scans: up to the skip record since the last loss, and of the whole log.
-fn scan_of<'a>(known: &'a mut BTreeMap<(bool, String), Scan>, term: Term, prefix: &str) -> &'a mut Scan {
+fn scan_of<'a>(known: &'a mut Scans, term: Term, prefix: &str) -> &'a mut Scan {
     let key = (term == term.after_next_loss(), prefix.to_owned());
     known.retain(|(is_whole, _), scan| *is_whole != key.0 || scan.term == term);
     if known.len() > 2 * SCHEMA_CONTEXTS_MAX && !known.contains_key(&key) {
@@ -179,13 +190,13 @@ async fn skip(
     (term, prefix): (Term, &str),
     is_registry: bool,
 ) -> Result<Scan, ApiError> {
-    let mut known = context.schema_ids.0.lock().await;
+    let mut known = context.schema_ids.lock(image, term.at.topic).await;
     let scan = scan_of(&mut known, term, prefix);
     read_on(context, scan).await?;
     if !scan.needs_skip_record(is_registry) {
         return Ok(scan.clone());
     }
-    let (topic, now_ms) = (image.schema_topic(), context.wall.time().ms);
+    let (topic, now_ms) = (name_of(image, term), context.wall.time().ms);
     let Some(id) = scan.next_id(now_ms) else {
         tracing::error!(topic, "schema ids are too close to 2^31 to skip any, so new ones are refused");
         scan.give_up();

@@ -21,8 +21,9 @@ fn cost_for_applications(image: &MetadataImage, has_lost: impl Fn(&Topic) -> boo
         let names = some_of(&named, named.len() + offsets.count());
         format!("; source connectors do not send lost records again until their offsets in {names} are reset, and repeat records if those are lost")
     });
-    let schemas = image.topics.by_name(image.schema_topic()).filter(|topic| has_lost(topic));
-    connectors.into_iter().chain(schemas.map(|topic| format!("; in {}, {LOST_SCHEMAS}", topic.name))).collect()
+    let lost: Vec<_> = image.schema_topics().filter(|topic| has_lost(topic)).map(|topic| topic.name.as_str()).collect();
+    let schemas = (!lost.is_empty()).then(|| format!("; in {}, {LOST_SCHEMAS}", lost.join(" and ")));
+    connectors.into_iter().chain(schemas).collect()
 }
 
 pub(super) fn finding(image: &MetadataImage, wall_ms: Millis) -> Option<Finding> {

@@ -1,7 +1,7 @@
 //! Warns of topics with offsets or schemas that a restore leaves behind. It never adds them to the restore, since they also hold the
 //! state for topics that are not restored.
 
-use protocol::metadata::configs::cut_order::{CutOrder, LOST_SCHEMAS, SCHEMA_TOPIC};
+use protocol::metadata::configs::cut_order::{CutOrder, LOST_SCHEMAS, SCHEMA_TOPIC, names_schema_topic};
 use protocol::metadata::features::Feature;
 use protocol::rpc::pb::admin::v1::ResourceKind;
 
@@ -26,7 +26,8 @@ pub(super) fn warn(draft: &mut Draft<'_>, found: &Found) {
             configs.find(|entry| entry.key == key).map(|entry| entry.value.as_str())
         });
         let is_here = draft.image.topics.get(id).is_some_and(|live| live.is_live());
-        if found.names.get(&id).is_some_and(|name| topic.name == then || name == here) {
+        let had_schemas = names_schema_topic(then, &topic.name);
+        if found.names.get(&id).is_some_and(|name| had_schemas || names_schema_topic(here, name)) {
             draft.report.warn_of(&topic.name, LOST_SCHEMAS);
         }
         let text = match (found.names.get(&id), order) {
@@ -42,8 +43,8 @@ pub(super) fn warn(draft: &mut Draft<'_>, found: &Found) {
             (None, CutOrder::After) if !is_here => {
                 "topics with schemas are left out, so the restored records may be unreadable, or be read with other schemas"
             }
-            (Some(name), _) if topic.name == then && name != here => {
-                "set schema.topic to the restored topic before a registry uses it, or schema ids may be given out twice"
+            (Some(name), _) if had_schemas && !names_schema_topic(here, name) => {
+                "add the restored topic to schema.topic before a registry uses it, or schema ids may be given out twice"
             }
             _ => continue,
         };
