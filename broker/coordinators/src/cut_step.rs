@@ -8,6 +8,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use cuts::Extent;
+use cuts::limits::SPLIT_OFFSETS_NAMED_MAX;
 use groups::{GroupOffsets, GroupState, Record};
 use kafka::error::KafkaError;
 use protocol::error::{ApiError, ErrorCode};
@@ -55,6 +56,8 @@ pub struct CutStep {
     torn_topics: BTreeSet<String>,
     /// The link's deleted topics, each with the groups that have offsets in it.
     deleted_topics: BTreeMap<TopicId, Vec<String>>,
+    /// The link's groups, each with a topic of another link to the same peer in which it has offsets.
+    split_offsets: BTreeSet<(String, TopicId)>,
     /// With their span, if the cut may be partial.
     ties: Option<(Ties, u64)>,
     /// Why the first coordinator has failed.
@@ -118,8 +121,8 @@ impl CutStep {
         let deleted_in = |link| image.topics.deleted().filter(move |topic| is_restorable_in(image, link, topic));
         let deleted = holder.filter(|_| step == wire::Step::Offsets).into_iter().flat_map(deleted_in);
         let deleted_topics = deleted.map(|topic| (topic.id, Vec::new())).collect();
-        let (links, torn_topics) = (image.links.clone(), BTreeSet::new());
-        Ok(Self { link, links, work, led, response, torn_topics, deleted_topics, ties, failure: None })
+        let (links, torn_topics, split_offsets) = (image.links.clone(), BTreeSet::new(), BTreeSet::new());
+        Ok(Self { link, links, work, led, response, torn_topics, deleted_topics, split_offsets, ties, failure: None })
     }
 
     pub fn work(&self) -> Work {
@@ -158,8 +161,8 @@ impl CutStep {
                         if let Some(readers) = self.deleted_topics.get_mut(&TopicId(*topic)) {
                             readers.push(group.clone());
                         }
-                        if self.links.of_topic(TopicId(*topic)).is_some_and(|other| other.id != *holder) {
-                            self.response.split_group.get_or_insert_with(|| group.clone());
+                        if is_in_sibling_link(&self.links, *holder, TopicId(*topic)) {
+                            self.split_offsets.insert((group.clone(), TopicId(*topic)));
                         }
                     }
                 }
@@ -215,13 +218,14 @@ impl CutStep {
             ..wire::Ties::default()
         });
         let inexact = self.inexact(image, |topic| extent.contains(TopicPartition { topic: topic.id, partition: 0 }));
+        let split_offsets = name_split_offsets(image, &self.split_offsets);
         // Coordinators drop the offsets in a topic that is purged, but the mirror may still restore its copy.
         let deleted = self.deleted_topics.into_iter();
         let deleted_topics = deleted
             .filter(|(id, _)| image.topics.get(*id).is_some_and(Topic::is_restorable))
             .map(|(id, groups)| wire::DeletedTopic { topic_id: topic_id_bytes(id), groups })
             .collect();
-        Ok(wire::CutResponse { ties, inexact, deleted_topics, ..self.response })
+        Ok(wire::CutResponse { ties, inexact, deleted_topics, split_offsets, ..self.response })
     }
 
     fn finish_for_backup(self, image: &MetadataImage) -> wire::CutResponse {
@@ -249,6 +253,20 @@ impl CutStep {
 /// Whether this is a deleted topic of the link that can be restored.
 pub(crate) fn is_restorable_in(image: &MetadataImage, link: LinkId, topic: &Topic) -> bool {
     topic.is_restorable() && image.link_purging(topic).is_some_and(|its| its.id == link)
+}
+
+/// Whether another link shares this topic with the same peer. Any other topic has no copy there that a group could go on reading.
+fn is_in_sibling_link(links: &LinksImage, link: LinkId, topic: TopicId) -> bool {
+    let both = links.get(link).zip(links.of_topic(topic));
+    both.is_some_and(|(own, other)| own.id != other.id && own.peer_cluster == other.peer_cluster)
+}
+
+fn name_split_offsets(image: &MetadataImage, pairs: &BTreeSet<(String, TopicId)>) -> Option<wire::SplitOffsets> {
+    let all: BTreeSet<_> = pairs.iter().filter_map(|(group, id)| Some((group, &image.topics.get(*id)?.name))).collect();
+    let first = all.iter().take(SPLIT_OFFSETS_NAMED_MAX);
+    let named =
+        first.map(|&(group, topic)| wire::GroupAndTopic { group: group.clone(), topic: topic.clone() }).collect();
+    (!all.is_empty()).then_some(wire::SplitOffsets { named, count: all.len() as u64 })
 }
 
 fn led_by(image: &MetadataImage, topic: &str, me: BrokerId) -> BTreeMap<TopicPartition, LeaderEpoch> {

@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::CutError;
 use crate::extent::Extent;
-use crate::limits::{HOLD_MS, IMAGE_WAIT_MS};
+use crate::limits::{HOLD_MS, IMAGE_WAIT_MS, SPLIT_OFFSETS_NAMED_MAX};
 use inexact::Exactness;
 
 /// Requests to send, at most one for each broker.
@@ -336,7 +336,13 @@ impl Cutter {
         }
         self.answered_from.insert(broker, response.batch_no);
         self.cut.groups.extend(response.groups);
-        self.cut.split_group = self.cut.split_group.take().or(response.split_group);
+        if let Some(more) = response.split_offsets {
+            let all = self.cut.split_offsets.get_or_insert_default();
+            all.count = all.count.saturating_add(more.count);
+            all.named.extend(more.named);
+            all.named.sort_by(|one, other| (&one.group, &one.topic).cmp(&(&other.group, &other.topic)));
+            all.named.truncate(SPLIT_OFFSETS_NAMED_MAX);
+        }
         self.cut.transactional_ids.extend(response.transactional_ids);
         self.cut.open_transactions += response.open_transactions;
         self.cut.unmarked_topics.extend(response.unmarked_topics);

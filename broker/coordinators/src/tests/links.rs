@@ -91,20 +91,43 @@ fn offsets_travel_from_the_owner_to_the_mirror_unchanged() {
 }
 
 #[test]
-fn a_cut_names_a_group_that_has_offsets_in_a_topic_of_another_link() {
-    let (mut split, list) = (led_by(ME, 1), |pattern: &str| Patterns(vec![pattern.into()]));
-    for (id, name, topics, groups) in [(77, "dr", "other", "shop*"), (78, "second", "t10", "other")] {
-        let terms = Terms { topics: list(topics), groups: list(groups), ..Terms::default() };
-        let (id, name, state) = (LinkId(Uuid::from_u128(id)), name.into(), LinkState::Owning);
-        split.fold(&Fact::LinkSet(Link { id, name, terms, state, turn: 1, step: 1, ..Link::default() }));
-    }
-    for (image, expected) in [(linked(LinkState::Owning), None), (split, Some("shop.cart"))] {
-        let (mut owner, mut step) = (coordinator(&image), step(&image, Step::Offsets));
-        ask(&mut owner, &image, commit("shop.cart", 42, ""));
+fn a_cut_names_the_groups_that_have_offsets_in_a_topic_of_another_link_to_the_same_peer() {
+    let list = |pattern: &str| Patterns(vec![pattern.into()]);
+    let two_links = |second_peer: &str| {
+        let mut image = led_by(ME, 1);
+        for (id, name, topics, groups, peer) in
+            [(77, "dr", "other", "shop*", "west"), (78, "second", "t10", "other", second_peer)]
+        {
+            let terms = Terms { topics: list(topics), groups: list(groups), ..Terms::default() };
+            let (id, name, state) = (LinkId(Uuid::from_u128(id)), name.into(), LinkState::Owning);
+            let peer_cluster = peer.into();
+            image.fold(&Fact::LinkSet(Link {
+                id,
+                name,
+                peer_cluster,
+                terms,
+                state,
+                turn: 1,
+                step: 1,
+                ..Link::default()
+            }));
+        }
+        image
+    };
+    let split_in = |image: &MetadataImage| {
+        let (mut owner, mut step) = (coordinator(image), step(image, Step::Offsets));
+        for number in 10..35 {
+            ask(&mut owner, image, commit(&format!("shop.{number}"), 42, ""));
+        }
         let Work::Groups(partitions, request) = step.work() else { panic!("no group is asked") };
-        step.groups_answered(partitions[0], Ok(ask(&mut owner, &image, request)));
-        assert_eq!(step.finish(&image).unwrap().split_group.as_deref(), expected);
-    }
+        step.groups_answered(partitions[0], Ok(ask(&mut owner, image, request)));
+        step.finish(image).unwrap().split_offsets
+    };
+    assert_eq!(split_in(&linked(LinkState::Owning)), None);
+    assert_eq!(split_in(&two_links("north")), None);
+    let split = split_in(&two_links("west")).unwrap();
+    assert_eq!((split.count, split.named.len()), (25, cuts::limits::SPLIT_OFFSETS_NAMED_MAX));
+    assert_eq!((split.named[1].group.as_str(), split.named[1].topic.as_str()), ("shop.11", "t10"));
 }
 
 fn with_deleted_topic(mut image: MetadataImage) -> MetadataImage {

@@ -20,6 +20,7 @@ mod members;
 mod pending;
 mod prefixes;
 mod run;
+mod split_offsets;
 mod state_topics;
 mod store;
 mod stored;

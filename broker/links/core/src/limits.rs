@@ -177,3 +177,6 @@ pub const THROTTLE_SPARE_DIVISOR: u64 = 8;
 
 /// Resyncs of one partition whose rewinds are remembered. Each takes an operator's command, and a recovery loses only the last changes.
 pub(crate) const TAILS_MAX: usize = 8;
+
+/// Names in the refusal of a switchover, bytes. The rest of an error's text is left for the reason and the remedy.
+pub const REFUSAL_LIST_BYTES_MAX: usize = protocol::limits::ERROR_TEXT_BYTES_MAX / 2;

@@ -26,6 +26,7 @@ use crate::limits::{
     DELETED_TOPICS_BYTES_MAX, FINDINGS_LISTED_MAX, OFFSET_METADATA_BYTES_MAX, PENDING_CUTS_MAX,
     TRANSACTIONAL_ID_BYTES_MAX,
 };
+use crate::split_offsets;
 use crate::stored::Head;
 use crate::survey::Log;
 
@@ -168,7 +169,7 @@ impl Pending {
             is_ordered: cut.is_ordered,
             ties_history: cut.ties_history,
             unmarked_topics: unmarked.into_iter().take(FINDINGS_LISTED_MAX).map(|name| shown(name)).collect(),
-            split_group: cut.split_group.as_deref().map(shown),
+            split_offsets: cut.split_offsets.as_ref().map(split_offsets::bounded),
             asked_wall: asked.wall,
             topics: theirs.topics.0.clone(),
             excluded_topics: theirs.excluded_topics.0.clone(),

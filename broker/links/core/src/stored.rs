@@ -7,7 +7,9 @@ use protocol::metadata::links::{Patterns, Terms};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::ConfigEntry;
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, DeletedTopic, GroupOffsets, MemberRecord, TransactionalId};
+use protocol::rpc::pb::cuts::v1::{
+    CommittedOffset, DeletedTopic, GroupOffsets, MemberRecord, SplitOffsets, TransactionalId,
+};
 use protocol::rpc::pb::links::v1::{PatternList, SwitchReport};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -480,9 +482,9 @@ pub(crate) struct Head {
     /// The patterns of the groups whose offsets it has. Release 0.3 stores none.
     #[prost(message, optional, tag = "24")]
     pub(crate) groups: Option<PatternList>,
-    /// One of its groups that has offsets in a topic of another link. No link carries those.
-    #[prost(string, optional, tag = "25")]
-    pub(crate) split_group: Option<String>,
+    /// The offsets that its groups have in the topics of another link. No link carries those.
+    #[prost(message, optional, tag = "26")]
+    pub(crate) split_offsets: Option<SplitOffsets>,
 }
 
 /// How far the topics have come that no failure holds back.

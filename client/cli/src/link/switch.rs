@@ -43,6 +43,9 @@ pub struct Switchover {
     /// End a switchover that is under way, and leave the owner as it is
     #[arg(long, conflicts_with = "dry_run")]
     cancel: bool,
+    /// Go ahead although the link's groups have offsets in another link's topics, which stay behind
+    #[arg(long, conflicts_with = "cancel")]
+    allow_split_offsets: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -103,8 +106,11 @@ impl Order {
 }
 
 impl From<Switchover> for Order {
-    fn from(Switchover { name, dry_run, cancel, yes }: Switchover) -> Self {
-        Self::new(name, if cancel { SwitchKind::Cancel } else { SwitchKind::Switchover }, dry_run, yes)
+    fn from(Switchover { name, dry_run, cancel, allow_split_offsets, yes }: Switchover) -> Self {
+        let kind = if cancel { SwitchKind::Cancel } else { SwitchKind::Switchover };
+        let mut order = Self::new(name, kind, dry_run, yes);
+        order.request.allow_split_offsets = allow_split_offsets;
+        order
     }
 }
 

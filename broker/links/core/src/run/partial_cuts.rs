@@ -134,7 +134,7 @@ pub(super) fn hold_back(
     }
     next.groups.clone_from(&stored.groups);
     next.head.groups.clone_from(&stored.head.groups);
-    next.head.split_group.clone_from(&stored.head.split_group);
+    next.head.split_offsets.clone_from(&stored.head.split_offsets);
     next.head.deleted_topics.clone_from(&stored.head.deleted_topics);
     next.head.newest_topic_ms = stored.head.newest_topic_ms;
     let topics = topics_of(cx.image, cx.link.id).filter(|topic| held.contains(&topic.id));

@@ -4,6 +4,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::features::Feature;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::rpc::pb::cuts::v1::SplitOffsets;
 use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use protocol::rpc::pb::links::v1::{CopyState, SwitchKind, SwitchLinkRequest, SwitchLinkResponse, SwitchReport};
 
@@ -24,6 +25,7 @@ use crate::context::{Cx, name_of, numbered, partitions_of, seconds, topics_of};
 use crate::effects::RequestId;
 use crate::limits::{OWNER_PATIENCE_MS, SWITCHOVER_RPO_MS_MAX};
 use crate::pending::Pending;
+use crate::split_offsets;
 use crate::stored::Switch;
 
 /// Whether a command asks for what a switch does. `--keep-all` may have been added to any failover.
@@ -76,7 +78,7 @@ pub(super) fn switch(
         return Err(ApiError::new(ErrorCode::NotCoordinator, text));
     }
     let mut switch = match kind {
-        SwitchKind::Switchover => plan_switchover(cx, shared, role, faults, request.dry_run)?,
+        SwitchKind::Switchover => plan_switchover(cx, shared, role, faults, request)?,
         SwitchKind::Failover => plan_failover(cx, shared, role, request)?,
         SwitchKind::Resync => plan_resync(cx, shared, role.newest_cut(), request.dry_run)?,
         SwitchKind::Cancel => plan_cancel(cx, shared, role)?,
@@ -229,13 +231,11 @@ fn delayed_changes(cx: &Cx, role: &Role, are_kept: bool) -> Vec<String> {
     changes.iter().map(|change| format!("this delayed change {fate}: {change}")).collect()
 }
 
-/// The warning for offsets that stay behind, because their group is in this link and their topic in another.
-fn split_offsets(shared: &Shared) -> Option<String> {
-    let group = shared.cut.as_ref()?.head.split_group.as_ref()?;
-    Some(format!(
-        "group {group}, and perhaps others, has offsets in a topic of another link, which no link carries; it may skip records of that \
-         topic here, or read them again, unless you set those offsets"
-    ))
+/// The offsets that stay behind, because their group is in this link and their topic in another. The newest cut may know of more than
+/// the stored one, or of fewer if it is partial.
+fn known_split_offsets<'a>(shared: &'a Shared, role: &'a Role) -> Option<&'a SplitOffsets> {
+    let heads = [shared.cut.as_ref().map(|cut| &cut.head), role.newest_cut().map(|cut| &cut.head)];
+    heads.into_iter().flatten().filter_map(|head| head.split_offsets.as_ref()).max_by_key(|split| split.count)
 }
 
 fn plan_switchover(
@@ -243,7 +243,7 @@ fn plan_switchover(
     shared: &Shared,
     role: &Role,
     faults: &Faults,
-    is_dry_run: bool,
+    request: &SwitchLinkRequest,
 ) -> Result<Switch, ApiError> {
     let link = cx.link;
     let refuse = |why: &str| Err(wrong_state(format!("link {} cannot switch over, because {why}", link.name)));
@@ -261,14 +261,18 @@ fn plan_switchover(
     if let Some(why) = obstacle(cx, shared, mirror, faults) {
         return refuse(&why);
     }
+    let split = known_split_offsets(shared, role);
+    if let Some(split) = split.filter(|_| !request.allow_split_offsets) {
+        return refuse(&split_offsets::refusal(split));
+    }
     let mut switch = new_switch(cx, SwitchKind::Switchover, link.turn + 1);
-    if let Some(cut) = shared.cut.as_ref().filter(|_| is_dry_run) {
+    if let Some(cut) = shared.cut.as_ref().filter(|_| request.dry_run) {
         add_ends(cx, &mut switch.report, cut);
     }
     let warnings = &mut switch.report.warnings;
     warnings.extend(delayed_changes(cx, role, cx.image.cluster.allows(Feature::LinkInventory)));
     warnings.extend(deleted_copies::warning(cx, role.catalog(), SwitchKind::Switchover));
-    warnings.extend(split_offsets(shared));
+    split_offsets::warn(warnings, split);
     if is_kafka(link) {
         warnings.push("Kafka cannot be closed: its producers and consumers must be stopped, and stay so".to_owned());
         warnings.extend(role.catalog().map(|catalog| &catalog.switchover_warning).filter(|it| !it.is_empty()).cloned());
@@ -331,7 +335,8 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, role: &Role, request: &SwitchLink
         )));
     }
     switch.report.warnings.extend(check_own_commits(cx, shared, role, request.keep_all)?);
-    switch.report.warnings.extend(delayed_changes(cx, role, false).into_iter().chain(split_offsets(shared)));
+    switch.report.warnings.extend(delayed_changes(cx, role, false));
+    split_offsets::warn(&mut switch.report.warnings, known_split_offsets(shared, role));
     if is_kafka(link) {
         switch.report.warnings.extend(unshown_groups::warnings(shared, role.newest_cut(), link, cx.now));
     }

@@ -13,6 +13,7 @@ use super::{claims, hand_back, is_kafka};
 use crate::context::{Cx, seconds};
 use crate::effects::Now;
 use crate::limits::{CLOSED_MS_MAX, SILENCE_MS, SWITCHOVER_MS_MAX};
+use crate::split_offsets;
 use crate::stored::Switch;
 
 /// When a switchover is given up.
@@ -74,6 +75,8 @@ fn complete_report(cx: &Cx, shared: &mut Shared) {
     let Some(switch) = &mut shared.switches.latest else { return };
     if let Some(cut) = shared.cut.as_ref().filter(|_| switch.report.kind() == SwitchKind::Switchover) {
         add_ends(cx, &mut switch.report, cut);
+        // A group can have begun to read another link's topic since the plan.
+        split_offsets::warn(&mut switch.report.warnings, cut.head.split_offsets.as_ref());
     }
 }
 

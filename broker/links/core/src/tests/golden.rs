@@ -347,8 +347,14 @@ fn a_memo_with_a_watched_topic() {
 fn a_head_with_the_patterns_of_its_groups() {
     let groups = Some(protocol::rpc::pb::links::v1::PatternList { patterns: vec!["*".to_owned()] });
     check(key(Kind::Head, link(), &[]), Head { groups, ..Head::default() }, record("03 L", "01 c20103 0a012a"));
-    let head = Head { split_group: Some("g".to_owned()), ..Head::default() };
-    check(key(Kind::Head, link(), &[]), head, record("03 L", "01 ca0101 67"));
+}
+
+#[test]
+fn a_head_with_split_offsets() {
+    use protocol::rpc::pb::cuts::v1::{GroupAndTopic, SplitOffsets};
+    let named = vec![GroupAndTopic { group: "g".to_owned(), topic: "t".to_owned() }];
+    let head = Head { split_offsets: Some(SplitOffsets { named, count: 2 }), ..Head::default() };
+    check(key(Kind::Head, link(), &[]), head, record("03 L", "01 d2010a 0a06 0a0167 120174 1002"));
 }
 
 #[test]

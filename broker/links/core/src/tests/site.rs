@@ -16,7 +16,7 @@ use protocol::rpc::pb::admin::v1::{
 use protocol::rpc::pb::cuts::v1::{
     CommittedOffset, Coordinated, CutRequest, CutResponse, DeletedTopic, GroupOffsets, Ties,
 };
-use protocol::rpc::pb::cuts::v1::{PartitionEnd, Step, TopicEnds, TransactionalId};
+use protocol::rpc::pb::cuts::v1::{PartitionEnd, SplitOffsets, Step, TopicEnds, TransactionalId};
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, FoundEnd, PartitionSurvey, SurveyResponse};
 use protocol::rpc::pb::links::v1::{GroupsOfDeletedTopics, TopicOffsets, TopicSurvey, broker_request::Request};
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,7 +97,7 @@ pub(super) struct Site {
     pub(super) unwritable: Option<u32>,
     pub(super) is_transaction_log_down: bool,
     pub(super) unmarked_topics: Vec<String>,
-    pub(super) split_group: Option<String>,
+    pub(super) split_offsets: Option<SplitOffsets>,
     pub(super) ties: Ties,
     /// Below which offset the first partition of each topic has forgotten tombstones. None: the leaders do not say.
     pub(super) forgotten: Option<u64>,
@@ -147,7 +147,7 @@ impl Site {
             unwritable: None,
             is_transaction_log_down: false,
             unmarked_topics: Vec::new(),
-            split_group: None,
+            split_offsets: None,
             forgotten: None,
             compacted_to: 0,
             ties: Ties { span_ms: u64::MAX, ..Ties::default() },
@@ -425,8 +425,8 @@ impl Site {
             }
             Step::Offsets => {
                 let (groups, deleted_topics) = (self.groups.clone(), self.deleted_topics.clone());
-                let split_group = self.split_group.clone();
-                CutResponse { coordinators, groups, deleted_topics, split_group, ..CutResponse::default() }
+                let split_offsets = self.split_offsets.clone();
+                CutResponse { coordinators, groups, deleted_topics, split_offsets, ..CutResponse::default() }
             }
             Step::Ends => CutResponse { topics: self.ends(&self.online()), ..CutResponse::default() },
             _ => CutResponse { coordinators, ..CutResponse::default() },

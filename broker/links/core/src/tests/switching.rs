@@ -7,6 +7,7 @@ use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, St
 use protocol::metadata::links::{Link, Terms};
 use protocol::metadata::names::coordinator_index;
 use protocol::metadata::record::{ConfigResource, Fact, TopicLinked, TopicUndeleted};
+use protocol::rpc::pb::cuts::v1::{GroupAndTopic, SplitOffsets};
 use protocol::rpc::pb::links::v1::SwitchKind::{Cancel, Failover, Reopen, Resync, Switchover};
 use protocol::rpc::pb::links::v1::coordinator_request::Request;
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, PatternList, SwitchKind, SwitchLinkRequest};
@@ -205,19 +206,49 @@ fn a_deleted_topic_that_lacks_a_commit_marker_prevents_a_switchover_and_is_named
     assert!(world.switch(1, Failover).unwrap().warnings.iter().any(|warning| warning.contains("shop.old")));
 }
 
+const SPLIT: &str = "group shop.a in topic pay.in, group shop.b in topic pay.in (and 3 more)";
+
+fn split() -> SplitOffsets {
+    let named = ["shop.a", "shop.b"].map(|group| GroupAndTopic { group: group.to_owned(), topic: "pay.in".to_owned() });
+    SplitOffsets { named: named.to_vec(), count: 5 }
+}
+
 #[test]
-fn a_switch_warns_of_offsets_in_a_topic_of_another_link() {
-    for kind in [Switchover, Failover] {
-        let mut world = World::linked(&terms());
-        world.sites[0].split_group = Some("shop.audit".to_owned());
-        world.run(3_000);
-        if kind == Failover {
-            world.is_disconnected = true;
-            world.restart(1);
-        }
-        let warnings = world.switch(1, kind).unwrap().warnings;
-        assert!(warnings.iter().any(|warning| warning.starts_with("group shop.audit")), "{warnings:?}");
+fn a_switchover_leaves_offsets_in_the_topics_of_another_link_behind_only_if_that_is_accepted() {
+    let mut world = World::linked(&terms());
+    world.sites[0].split_offsets = Some(split());
+    world.run(3_000);
+    for dry_run in [true, false] {
+        let request = SwitchLinkRequest { kind: Switchover.into(), dry_run, ..Default::default() };
+        let refusal = world.switch_with(1, request.clone()).unwrap_err().message;
+        assert!(refusal.contains(SPLIT) && refusal.contains("--allow-split-offsets"), "{refusal}");
+        let warnings =
+            world.switch_with(1, SwitchLinkRequest { allow_split_offsets: true, ..request }).unwrap().warnings;
+        assert!(warnings.iter().any(|warning| warning.ends_with(SPLIT)), "{warnings:?}");
     }
+}
+
+#[test]
+fn a_switchover_reports_the_offsets_in_another_link_that_only_its_last_cut_shows() {
+    let mut world = World::linked(&terms());
+    world.run(3_000);
+    world.sites[0].split_offsets = Some(split());
+    world.switch(1, Switchover).unwrap();
+    world.run(10_000);
+    assert_eq!(world.sites[1].state(), Some(Owning));
+    let warnings = world.describe(1).last_switch.unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.ends_with(SPLIT)), "{warnings:?}");
+}
+
+#[test]
+fn a_failover_names_the_offsets_in_the_topics_of_another_link() {
+    let mut world = World::linked(&terms());
+    world.sites[0].split_offsets = Some(split());
+    world.run(3_000);
+    world.is_disconnected = true;
+    world.restart(1);
+    let warnings = world.switch(1, Failover).unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.ends_with(SPLIT)), "{warnings:?}");
 }
 
 #[test]
