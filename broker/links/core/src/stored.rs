@@ -482,6 +482,7 @@ pub(crate) struct Head {
     /// The patterns of the groups whose offsets it has. Release 0.3 stores none.
     #[prost(message, optional, tag = "24")]
     pub(crate) groups: Option<PatternList>,
+    // Tag 25 was the name of one group with split offsets. Stored heads may still have it, so it must not be used again.
     /// The offsets that its groups have in the topics of another link. No link carries those.
     #[prost(message, optional, tag = "26")]
     pub(crate) split_offsets: Option<SplitOffsets>,
