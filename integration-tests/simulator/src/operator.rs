@@ -3,7 +3,7 @@
 
 use super::buggify::Point;
 use super::faults::Fault;
-use super::laws::{Law, Rule, holds};
+use super::laws::{Law, holds};
 use super::sometimes::Sometimes;
 use super::twists::Twist;
 use super::wire::{Event, Origin, ToController};
@@ -329,7 +329,7 @@ impl World {
             && partition.hosts().all(|id| is_gone(id) || self.quorum.image.brokers.is_active(id))
     }
 
-    /// Whether a partition that requires one copy has lost its last member, which was an observer with a damaged log. Disk faults do not
+    /// Whether a partition that required one copy has lost its last member, which was an observer with a damaged log. Disk faults do not
     /// spare an observer, and it can be promoted before anybody has read the damage.
     fn was_left_to_damaged_observer(&self, at: protocol::ids::TopicPartition, partition: &Partition) -> bool {
         let is_hit = |id: &BrokerId| self.nodes.get(id).is_some_and(|node| node.tainted && node.damaged.contains(&at));
@@ -337,7 +337,7 @@ impl World {
             && partition.isr.is_empty()
             && partition.elr.is_empty()
             && partition.promoted.iter().any(is_hit)
-            && Rule::of(&self.quorum.image, at).replicas == 1
+            && self.laws.has_required_one_copy(at)
     }
 
     /// Makes any replica the leader of each partition that has none, whatever is lost by that.
@@ -387,7 +387,7 @@ impl World {
                     // A synced partition has to heal by itself, unless no member may have kept its disk. A new one that needs only
                     // one copy can be placed on a disk that is lost already.
                     let was_hurt = self.laws.has_lost_a_disk(at) || p.electable().any(|id| self.gone.contains(&id));
-                    let may_be_lost = was_hurt && (self.plan.hopeless || Rule::of(image, at).replicas == 1);
+                    let may_be_lost = was_hurt && (self.plan.hopeless || self.laws.has_required_one_copy(at));
                     if strict && !may_be_lost {
                         continue;
                     }

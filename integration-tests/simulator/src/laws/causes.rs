@@ -1,9 +1,11 @@
 //! Why a replica may have lost records. Only such a cause lets it lose its eligibility, or its partition elect uncleanly by itself.
 
 use super::law::{Law, holds};
+use super::rule::Rule;
 use crate::node::Node;
 use controller::decide::command::ReportedEnd;
 use protocol::ids::{BrokerEpoch, BrokerId, TopicPartition};
+use protocol::metadata::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
@@ -21,9 +23,35 @@ pub(super) struct Causes {
     pub(super) reinstated: BTreeSet<(TopicPartition, BrokerId)>,
     /// Partitions whose last such member had a tainted disk, and which have had no leader since.
     pub(super) lost_with_disk: BTreeSet<TopicPartition>,
+    /// Partitions that required only one copy when their ISR last met its rule. A stricter rule adds no copy until it is met.
+    pub(super) content_with_one: BTreeSet<TopicPartition>,
 }
 
 impl Causes {
+    /// A batch is committed.
+    pub(super) fn committed(&mut self, before: &MetadataImage, after: &MetadataImage) {
+        self.lost_with_disk.retain(|at| after.topics.partition(*at).is_some_and(|state| state.leader.is_none()));
+        // No batch leads to the first image after a recovery, so the rules are read from the earlier one.
+        self.note_rules(before);
+    }
+
+    /// Notes the rule of each partition that can commit records in this image.
+    fn note_rules(&mut self, image: &MetadataImage) {
+        for topic in image.topics.iter().filter(|topic| topic.is_live()) {
+            for (at, state) in topic.numbered() {
+                let rule = Rule::of(image, at);
+                if !rule.is_met_by(image, &state.isr) {
+                    continue;
+                }
+                if rule.replicas == 1 {
+                    self.content_with_one.insert(at);
+                } else {
+                    self.content_with_one.remove(&at);
+                }
+            }
+        }
+    }
+
     /// Whether a replica may have lost unsynced records since it last joined the ISR.
     pub(super) fn may_have_forgotten(&self, at: TopicPartition, id: BrokerId) -> bool {
         self.struck_in.get(&id).is_some_and(|life| Some(life) >= self.joined_in.get(&(at, id)))
@@ -42,5 +70,53 @@ impl Causes {
         let what =
             || format!("{at}: broker {id} is dropped with a sound disk; durable: {is_durable}, struck: {was_struck}");
         holds(Law::EligibleStay, (was_struck && !is_durable) || self.reinstated.contains(&(at, id)), what)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::draw::{basic_plan, durable_topic};
+    use crate::plan::{MAIN, Plan};
+    use crate::trace::{Detail, Trace};
+    use crate::world::World;
+    use protocol::metadata::record::{ConfigResource, ConfigSet, Fact, PartitionChange, PartitionsChanged};
+    use protocol::testing::applied;
+
+    #[test]
+    fn a_stricter_rule_counts_only_once_the_isr_has_met_it() {
+        let plan = Plan {
+            brokers: vec![0; 3],
+            controllers: vec![0; 3],
+            clocks: vec![1_000; 6],
+            buggify: 0,
+            faults_from_ms: 40_000,
+            topics: vec![durable_topic(MAIN, 1)],
+            ..basic_plan(1)
+        };
+        let mut world = World::new(plan, Trace::new("", Detail::None));
+        world.begin();
+        assert_eq!(world.go(8_000), Ok(()));
+        let mut image = world.quorum.image.clone();
+        let topic = image.topics.by_name(MAIN).expect("it was planned").id;
+        let at = TopicPartition { topic, partition: 0 };
+        let state = image.topics.partition(at).expect("it was planned").clone();
+        let require = |copies: &str| {
+            let (key, value) = ("min.insync.replicas".to_owned(), copies.to_owned());
+            Fact::ConfigSet(ConfigSet { resource: ConfigResource::Topic(topic), key, value })
+        };
+        let in_sync = |isr: Vec<BrokerId>| {
+            let changes = vec![PartitionChange { isr: Some(isr), ..PartitionChange::default() }];
+            Fact::PartitionsChanged(PartitionsChanged { topic, changes })
+        };
+        let alone = vec![state.leader.expect("nothing has failed")];
+        let steps =
+            [(require("1"), true), (in_sync(alone), true), (require("2"), true), (in_sync(state.replicas), false)];
+        let mut causes = Causes::default();
+        for (fact, expected) in steps {
+            image = applied(&image, &[fact]).0;
+            causes.note_rules(&image);
+            assert_eq!(causes.content_with_one.contains(&at), expected);
+        }
     }
 }

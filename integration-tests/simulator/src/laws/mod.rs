@@ -254,10 +254,7 @@ impl Laws {
             }
         }
         self.unclean_asked.retain(|at| after.topics.partition(*at).is_some_and(|state| state.leader.is_none()));
-        self.commits
-            .causes
-            .lost_with_disk
-            .retain(|at| after.topics.partition(*at).is_some_and(|state| state.leader.is_none()));
+        self.commits.causes.committed(before, after);
         if self.is_linked {
             self.foreign.committed(before, after).into_iter().for_each(|at| self.give_up(at));
         }
@@ -291,6 +288,11 @@ impl Laws {
     /// Whether a partition has no leader since its last member was dropped with a tainted disk.
     pub(super) fn has_lost_a_disk(&self, at: TopicPartition) -> bool {
         self.commits.causes.lost_with_disk.contains(&at)
+    }
+
+    /// Whether a partition required only one copy when it could last commit records, whatever it requires now.
+    pub(super) fn has_required_one_copy(&self, at: TopicPartition) -> bool {
+        self.commits.causes.content_with_one.contains(&at)
     }
 
     /// Stops following a partition.
