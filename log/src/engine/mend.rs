@@ -15,7 +15,7 @@ use super::Log;
 use super::join::{Gap, candidates};
 use super::shared::SharedLogState;
 use crate::error::{Damage, LogError};
-use crate::limits::SCAN_CHUNK_BYTES;
+use crate::limits::{SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
 use crate::segment::{ChainPoint, Identity, chain_next, finalized_page, segment_path};
 use crate::storage::{Storage, StorageFile, read_up_to};
 
@@ -78,6 +78,15 @@ impl Flaw {
     pub fn needs(&self) -> Option<(Range<u64>, usize)> {
         let Place::Batches { from, to } = self.place else { return None };
         Some((from.offset..to.offset, (to.position - from.position) as usize))
+    }
+
+    /// Whether a patch for it would cover this byte of its segment, or there can be no patch.
+    pub(super) fn covers(&self, position: u64) -> bool {
+        match self.place {
+            Place::Header => position < SEGMENT_HEADER_BYTES,
+            Place::Batches { from, to } => (from.position..to.position).contains(&position),
+            Place::Unknown => true,
+        }
     }
 
     /// None unless these are the batches that were there. A header needs none.

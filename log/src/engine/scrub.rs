@@ -152,7 +152,7 @@ impl Scrub {
         // A second look begins one byte before its place.
         let place = self.position + 1;
         let scrubbed = self.read_next()?;
-        if self.source == Source::Both && scrubbed.flaw.as_ref().is_none_or(|flaw| flaw.damage.position > place) {
+        if self.source == Source::Both && scrubbed.flaw.as_ref().is_none_or(|flaw| !flaw.covers(place)) {
             // A killed process may have left a patch that a power failure would undo.
             let path = segment_path(&self.dir, self.identity.base);
             if let Some(file) = if_exists(self.storage.open(&path)).map_err(LogError::read(&path))? {

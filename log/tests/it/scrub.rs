@@ -261,6 +261,25 @@ fn a_patch_that_a_killed_process_has_not_synced_counts_only_once_it_is_durable()
 }
 
 #[test]
+fn an_unsynced_patch_becomes_durable_even_if_other_damage_lies_next_to_it() {
+    for is_before in [true, false] {
+        let ((disk, mut log), (_, source)) = (written(40_000, 0), written(40_000, 0));
+        flip(&disk, 0, 18_000);
+        let flaw = flaws(&log).remove(0);
+        let (offsets, bytes) = flaw.needs().expect("it is among the batches");
+        flip(&disk, 0, if is_before { flaw.damage.position - 1 } else { flaw.damage.position + bytes as u64 });
+        let patch = flaw.patch(copy_for(&flaw, &source)).expect("they are the same batches");
+        drop(log.mend(patch).expect("write").expect("the log is unchanged"));
+        let file = &flaw.damage.file;
+        let is_durable = || disk.durable_contents(file).expect("a segment") == disk.contents(file).expect("a segment");
+        assert!(!is_durable());
+        let other = look_again(&log, &flaw).expect("step").expect("the other damage is left").needs();
+        assert!(other.is_some_and(|(other, _)| !other.contains(&offsets.start)));
+        assert!(is_durable(), "{is_before}");
+    }
+}
+
+#[test]
 fn a_refused_patch_of_a_finalized_segment_leaves_the_log_usable_and_its_damage_in_view() {
     let ((disk, mut log), (_, source)) = (written(40_000, 0), written(40_000, 0));
     flip(&disk, 0, 9_000);
