@@ -10,7 +10,7 @@ use std::ops::Range;
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, Header, Limits, Origin};
 
-use crate::limits::JOIN_STEPS_MAX;
+use crate::limits::{JOIN_STEPS_MAX, SCAN_CHUNK_BYTES};
 use crate::segment::{ChainPoint, Salt, chain_next};
 
 /// A batch with a right checksum.
@@ -23,7 +23,8 @@ pub(super) struct Candidate {
     pub(super) bytes: Vec<u8>,
 }
 
-/// The batches in `stored` whose last offset is among `offsets`. Behind damage, each byte is tried as the beginning of one.
+/// The batches in `stored` whose last offset is among `offsets`. Behind damage, each byte is tried as the beginning of one, for up
+/// to a megabyte. That misses none: all batches of a stretch begin within its first index interval.
 pub(super) fn candidates(stored: &[u8], salt: Salt, offsets: &Range<u64>) -> Vec<Candidate> {
     let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
     let mut mask = [0_u8; Header::LEN];
@@ -36,9 +37,10 @@ pub(super) fn candidates(stored: &[u8], salt: Salt, offsets: &Range<u64>) -> Vec
         batch::check_parts(parts, &limits, Origin::Cluster).ok()?;
         Some(Candidate { at: at as u64, header, bytes: parts.concat() })
     };
-    let (mut at, mut found) = (0, Vec::new());
-    while at < stored.len() {
+    let (mut at, mut misses, mut found) = (0, 0, Vec::new());
+    while at < stored.len() && misses < SCAN_CHUNK_BYTES {
         let candidate = candidate_at(at);
+        misses = if candidate.is_some() { 0 } else { misses + 1 };
         at += candidate.as_ref().map_or(1, |it| it.bytes.len());
         found.extend(candidate);
     }
