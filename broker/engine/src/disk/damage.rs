@@ -26,12 +26,22 @@ type Place = (TopicPartition, String, u64);
 /// What that file holds: the places, and the logs that have further ones.
 type Stored = (Vec<Place>, Vec<TopicPartition>);
 
+/// How far the search for a patch has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Search {
+    /// It is under way, or waits for its turn.
+    Open,
+    Failed,
+    /// It had failed before the last [`KnownDamage::end_pauses`].
+    Pausing,
+}
+
 #[derive(Debug, Default)]
 pub struct KnownDamage {
     /// At most one for each partition. A reader that tries again reports the next.
     found: Mutex<VecDeque<Finding>>,
-    /// The partitions that are in `found`, or were taken from it and are not done. True until the search for a patch has ended.
-    reported: Mutex<BTreeMap<TopicPartition, bool>>,
+    /// The partitions that are in `found`, or were taken from it and are not done.
+    reported: Mutex<BTreeMap<TopicPartition, Search>>,
     has_found: Notify,
     unmended: Mutex<VecDeque<Finding>>,
     /// The logs with damage for which `unmended` had no room, and how often that happened.
@@ -49,7 +59,7 @@ pub fn is_same_place(one: &Damage, other: &Damage) -> bool {
 impl KnownDamage {
     pub(crate) fn report(&self, at: TopicPartition, damage: &Damage) {
         if let Entry::Vacant(entry) = self.reported.lock().entry(at) {
-            entry.insert(true);
+            entry.insert(Search::Open);
             self.found.lock().push_back((at, damage.clone()));
             self.has_found.notify_one();
         }
@@ -76,17 +86,20 @@ impl KnownDamage {
 
     /// Whether the search for a patch that a read has asked for is under way, or waits for its turn.
     pub(crate) fn is_seeking(&self, at: TopicPartition) -> bool {
-        self.reported.lock().get(&at) == Some(&true)
+        self.reported.lock().get(&at) == Some(&Search::Open)
     }
 
-    /// That search has failed. Reads start no other until [`Self::end_pauses`].
+    /// That search has failed. Reads start no other until the second [`Self::end_pauses`] from now.
     pub fn note_fruitless(&self, at: TopicPartition) {
-        self.reported.lock().insert(at, false);
+        self.reported.lock().insert(at, Search::Failed);
     }
 
-    /// Lets reads ask again for the searches that have failed.
+    /// Lets reads ask again for the searches that had failed before the last call. A replica gives way only during such a pause, so that
+    /// must not be cut short.
     pub fn end_pauses(&self) {
-        self.reported.lock().retain(|_, is_seeking| *is_seeking);
+        let mut reported = self.reported.lock();
+        reported.retain(|_, search| *search != Search::Pausing);
+        reported.values_mut().filter(|search| **search == Search::Failed).for_each(|search| *search = Search::Pausing);
     }
 
     /// Call this or [`Self::note_fruitless`] after [`Self::next_found`], or the partition reports nothing more.
@@ -253,6 +266,8 @@ mod tests {
         assert!(!known.is_seeking(log) && seeks_after_read());
         known.note_fruitless(log);
         assert!(!seeks_after_read());
+        known.end_pauses();
+        assert!(!seeks_after_read(), "the search may have failed only a moment ago");
         known.end_pauses();
         assert!(!known.is_seeking(log) && seeks_after_read());
         known.end_pauses();
