@@ -32,14 +32,15 @@ def prepare(place: Site, cluster: Cluster) -> None:
 
 def await_old_cut(cluster: Cluster, transfers: Transfers) -> tuple[int, float]:
     """Waits until a cut under full load is almost due to be replaced. Returns its number, and the earliest time at which the RPO says it was taken."""
-    first = (cluster.status()["newest_cut"] or {"number": 0})["number"]
+    began = time.monotonic()
     seen: list[tuple[int, float]] = []
 
     def is_there() -> bool:
         asked_at, status = time.monotonic(), cluster.status()
         if status["complete_cut"]:
             seen.append((status["complete_cut"]["number"], asked_at - status["rpo_seconds"]))
-        return bool(seen) and seen[-1][0] > first and bool(transfers.committed)
+        # A cut that is written now can have been taken before.
+        return bool(seen) and seen[-1][1] > began and bool(transfers.committed)
 
     cluster.wait("a cut is complete", is_there)
     cluster.await_sound(BEHIND_GOAL)
@@ -92,6 +93,8 @@ def run(options: argparse.Namespace) -> list[Figure]:
             place.cleanup.callback(application.kill)
         transfers = Transfers(old, "accounts")
         await_progress(applications, options.patience)
+        # A group reports what it has read before it commits that.
+        old.wait("the groups have committed", lambda: all(old.offsets(f"{applications[0].client}.{role}", "in") for role in GROUPS))
         settings, pids = [old.command(line) for line in SETTINGS], old.pids()
         cut, cut_at = await_old_cut(old, transfers)
         expect("the failure of the transfers", transfers.failure, None)
