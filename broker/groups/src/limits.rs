@@ -80,8 +80,11 @@ pub const EXPIRY_STEP: usize = 20_000;
 /// Highest generation or epoch of a group that is taken from another cluster. It leaves room for a billion rebalances.
 pub const CARRIED_EPOCH_MAX: i32 = i32::MAX / 2;
 
-/// Highest epoch at which a group of the consumer protocol begins. Half a billion rebalances later, a link can still carry it.
-pub const FIRST_EPOCH_MAX: i32 = CARRIED_EPOCH_MAX / 2;
+/// Highest epoch at which a group of the consumer protocol begins. It leaves room for 8 million rebalances below 2^24.
+///
+/// From there on, the epoch's first byte is not zero. librdkafka relies on that byte to end the member id that precedes it in the answer
+/// to a heartbeat, and otherwise sends back an id with the epoch appended.
+pub const FIRST_EPOCH_MAX: i32 = 1 << 23;
 
 /// How often a mirror writes an offset that stands still again within `offsets.retention.minutes`. After a switch, such an offset is
 /// kept longer by up to one of these periods.
