@@ -102,7 +102,8 @@ impl Redirect {
         }
         if let Some((header, using, subject)) = subject(key, frame)? {
             let caller = Caller { client_id: header.client_id, ..caller };
-            let using = if using == Use::Read && state::is_restore_consumer(&caller) { Use::Resume } else { using };
+            let using =
+                if using == Use::Read && state::is_restore_consumer(client_id(&caller)) { Use::Resume } else { using };
             if let Some(link) = link_of(service, &caller, &subject) {
                 self.steer(service, link, &caller, using).await;
             }
@@ -119,7 +120,7 @@ impl Redirect {
             .map(|response| frame::response::<OffsetCommitRequest>(header.version, header.correlation_id, &response)))
     }
 
-    /// Consumers ask for one group, and those of pipelines for stable offsets. Other requests count as reads.
+    /// Only tools ask for several groups at once.
     async fn fetch_offsets(
         &self,
         service: &Service,
@@ -134,7 +135,7 @@ impl Redirect {
             _ => return Ok(None),
         };
         let Some(link) = link_of(service, &caller, &Subject::Group(group)) else { return Ok(None) };
-        let using = if request.require_stable { Use::Resume } else { Use::Read };
+        let using = if state::resumes_group(client_id(&caller), &request) { Use::Resume } else { Use::Read };
         if self.steer(service, link, &caller, using).await == Course::Here {
             return Ok(None);
         }
@@ -149,7 +150,7 @@ impl Redirect {
     ) -> Result<Option<Vec<Bytes>>, Closed> {
         let (header, request) = table::read::<ListOffsetsRequest>(frame.clone())?;
         let caller = Caller { client_id: header.client_id, ..caller };
-        if !state::is_admin(&caller) && !state::is_restore_consumer(&caller) {
+        if !state::is_admin(client_id(&caller)) && !state::is_restore_consumer(client_id(&caller)) {
             return Ok(None);
         }
         let image = service.context.images.load();
@@ -180,7 +181,8 @@ impl Redirect {
             let of_user = image.links.iter().find(|link| link.terms.redirects && link.terms.users.matches(user));
             let sent_for = *self.sent_for.lock();
             // Java's admin client learns the addresses of brokers only from such a request.
-            let is_followed = |link: &&Link| state::is_admin(&caller) && service.links.is_following(link.id, &caller);
+            let is_followed =
+                |link: &&Link| state::is_admin(client_id(&caller)) && service.links.is_following(link.id, &caller);
             sent_for.or(of_user.or_else(|| image.links.iter().find(is_followed)).map(|link| link.id))
         } else {
             link_of(service, &caller, &Subject::Topics(named))
@@ -251,6 +253,10 @@ pub(crate) fn meets_draining(image: &MetadataImage, caller: &Caller, request: &P
 pub(crate) fn is_turned_away(response: &ProduceResponse) -> bool {
     let mut batches = response.responses.iter().flat_map(|topic| &topic.partition_responses).peekable();
     batches.peek().is_some() && batches.all(|batch| batch.error_code == KafkaError::NotEnoughReplicas.code())
+}
+
+fn client_id(caller: &Caller) -> &str {
+    caller.client_id.as_deref().unwrap_or_default()
 }
 
 /// What a request names, if it is of a kind that links affect.

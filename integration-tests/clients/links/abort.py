@@ -42,5 +42,11 @@ def run(options: argparse.Namespace) -> list[Figure]:
             expect("where the consumer goes on", [it.offset for it in committed_offsets(consumer, options.patience)], [offset])
         figure = Figure("time until the consumer has the new owner's offsets, s", time.monotonic() - asked)
         consumer.close()
+        # This one does not ask for stable offsets.
+        settings = {"group.id": GROUP, "client.id": "plain", "enable.auto.commit": False, "isolation.level": "read_uncommitted"}
+        plain = Consumer(east.client | settings)
+        plain.assign([TopicPartition(TOPIC, 0, 0)])
+        expect("where a plain consumer goes on", [it.offset for it in committed_offsets(plain, options.patience)], [2])
+        plain.close()
         expect("the offsets that a tool finds at the mirror", east.offsets(GROUP, TOPIC), {0: 1})
     return [figure]

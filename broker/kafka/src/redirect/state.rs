@@ -1,28 +1,36 @@
-//! Recognises the clients with which Kafka Streams and Connect restore their state.
+//! Recognises the requests for what an application goes on from: its group's offsets, and the state of Kafka Streams and Connect.
 //!
-//! They never write, so they would stay at a former owner when the rest of their application has moved. Its logs end earlier, and the
-//! application would go on without its latest updates. Nothing but their client ids tells them from other readers.
+//! The clients that restore state never write, so they would stay at a former owner when the rest of their application has moved. Its
+//! logs end earlier, and the application would go on without its latest updates. Nothing but their client ids tells them from other readers.
 
-use broker_requests::Caller;
 use kafka::error::KafkaError;
 use kafka::messages::{
-    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
+    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse, OffsetFetchRequest,
 };
 use protocol::metadata::image::MetadataImage;
 use uuid::Uuid;
 
 use crate::handlers::offsets::LATEST;
 
+/// Whether a consumer may go on from the answer. It names its partitions, whereas Kafka's tools ask for all offsets of a group.
+///
+/// Admin clients that are known by their ids may name partitions too. Those of Streams ask for stable offsets.
+pub(super) fn resumes_group(client_id: &str, request: &OffsetFetchRequest) -> bool {
+    let names_partitions = request.topics.as_ref().is_some_and(|topics| !topics.is_empty())
+        || request.groups.iter().any(|group| group.topics.as_ref().is_some_and(|topics| !topics.is_empty()));
+    let is_tool = client_id.starts_with("adminclient-") || is_admin(client_id);
+    request.require_stable || (names_partitions && !is_tool)
+}
+
 /// Whether this may be the admin client that asks how far the state has to be read.
-pub(super) fn is_admin(caller: &Caller) -> bool {
-    let is_of_connector =
-        |id: &str| ["connector-adminclient-", "connector-worker-adminclient-"].iter().any(|it| id.starts_with(it));
-    caller.client_id.as_deref().is_some_and(|id| id.ends_with("-admin") || is_of_connector(id))
+pub(super) fn is_admin(client_id: &str) -> bool {
+    client_id.ends_with("-admin")
+        || ["connector-adminclient-", "connector-worker-adminclient-"].iter().any(|it| client_id.starts_with(it))
 }
 
 /// Whether this is a consumer with which Streams reads changelogs. Older versions also ask for their ends with it.
-pub(super) fn is_restore_consumer(caller: &Caller) -> bool {
-    caller.client_id.as_deref().is_some_and(|id| id.ends_with("-restore-consumer"))
+pub(super) fn is_restore_consumer(client_id: &str) -> bool {
+    client_id.ends_with("-restore-consumer")
 }
 
 /// The topics with state whose ends the request asks for, as a [`super::Subject`] has them.
@@ -47,4 +55,30 @@ pub(super) fn refuse_ends(request: ListOffsetsRequest) -> ListOffsetsResponse {
         ListOffsetsTopicResponse { partitions: partitions.collect(), name: topic.name }
     });
     ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kafka::messages::{OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics};
+
+    /// A request in the format before version 8, and one in the later format.
+    fn offset_fetches(names_partitions: bool) -> [OffsetFetchRequest; 2] {
+        let topics = names_partitions.then(|| vec![OffsetFetchRequestTopics::default()]);
+        let groups = vec![OffsetFetchRequestGroup { topics, ..Default::default() }];
+        let topics = names_partitions.then(|| vec![OffsetFetchRequestTopic::default()]);
+        [OffsetFetchRequest { topics, ..Default::default() }, OffsetFetchRequest { groups, ..Default::default() }]
+    }
+
+    #[test]
+    fn a_consumer_resumes_from_the_offsets_that_it_names_even_if_they_need_not_be_stable() {
+        for request in offset_fetches(true) {
+            assert!(resumes_group("rdkafka", &request) && resumes_group("", &request));
+            assert!(!resumes_group("adminclient-1", &request) && !resumes_group("ops-admin", &request));
+            assert!(resumes_group("shop-admin", &OffsetFetchRequest { require_stable: true, ..request }));
+        }
+        for request in offset_fetches(false) {
+            assert!(!resumes_group("rdkafka", &request), "a tool sees the offsets of the mirror");
+        }
+    }
 }
