@@ -102,9 +102,10 @@ impl Redirect {
         }
         if let Some((header, using, subject)) = subject(key, frame)? {
             let caller = Caller { client_id: header.client_id, ..caller };
-            let using =
-                if using == Use::Read && state::is_restore_consumer(client_id(&caller)) { Use::Resume } else { using };
             if let Some(link) = link_of(service, &caller, &subject) {
+                let restores = |link: &Link| state::reads_only_state(link, client_id(&caller));
+                let resumes = using == Use::Read && service.context.images.load().links.get(link).is_some_and(restores);
+                let using = if resumes { Use::Resume } else { using };
                 self.steer(service, link, &caller, using).await;
             }
         }
@@ -150,11 +151,8 @@ impl Redirect {
     ) -> Result<Option<Vec<Bytes>>, Closed> {
         let (header, request) = table::read::<ListOffsetsRequest>(frame.clone())?;
         let caller = Caller { client_id: header.client_id, ..caller };
-        if !state::is_admin(client_id(&caller)) && !state::is_restore_consumer(client_id(&caller)) {
-            return Ok(None);
-        }
         let image = service.context.images.load();
-        let topics = state::ends_asked_for(&image, &request);
+        let topics = state::ends_asked_for(&image, client_id(&caller), &request);
         let Some(link) = link_of(service, &caller, &Subject::Topics(topics)) else { return Ok(None) };
         // An application that also uses topics outside the link cannot have moved to the owner.
         let is_linked = |topic: &ListOffsetsTopic| {

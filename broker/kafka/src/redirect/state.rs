@@ -8,7 +8,9 @@ use kafka::messages::{
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse, OffsetFetchRequest,
 };
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Link;
 use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 use crate::handlers::offsets::LATEST;
 
@@ -28,17 +30,38 @@ pub(super) fn is_admin(client_id: &str) -> bool {
         || ["connector-adminclient-", "connector-worker-adminclient-"].iter().any(|it| client_id.starts_with(it))
 }
 
-/// Whether this is a consumer with which Streams reads changelogs. Older versions also ask for their ends with it.
-pub(super) fn is_restore_consumer(client_id: &str) -> bool {
+/// Whether every topic of the link that this client uses holds state, whatever its name and configs.
+///
+/// Global tables and the admin client count only if the link has their application's group. Any other application stays in this
+/// cluster, where it has other topics too.
+pub(super) fn reads_only_state(link: &Link, client_id: &str) -> bool {
+    let of_global_tables = client_id.strip_suffix("-global-consumer").map(|id| application_id(id).unwrap_or(id));
+    // The ids of tools can end like this too, so only the default one counts.
+    let of_admin = || client_id.strip_suffix("-admin").and_then(application_id);
     client_id.ends_with("-restore-consumer")
+        || of_global_tables.or_else(of_admin).is_some_and(|group| link.terms.groups.matches(group))
+}
+
+/// By default, the `client.id` of Streams is its `application.id`, which names its group, and a UUID.
+fn application_id(client_id: &str) -> Option<&str> {
+    let (application, process) = client_id.split_at_checked(client_id.len().checked_sub(Hyphenated::LENGTH)?)?;
+    application.strip_suffix('-').filter(|_| Uuid::try_parse(process).is_ok())
 }
 
 /// The topics with state whose ends the request asks for, as a [`super::Subject`] has them.
-pub(super) fn ends_asked_for(image: &MetadataImage, request: &ListOffsetsRequest) -> Vec<(String, Uuid)> {
+pub(super) fn ends_asked_for(
+    image: &MetadataImage,
+    client_id: &str,
+    request: &ListOffsetsRequest,
+) -> Vec<(String, Uuid)> {
     let is_compacted =
         |name: &str| image.topics.by_name(name).is_some_and(|it| image.topic_config(it.id).compaction.is_some());
+    let has_state = |name: &str| {
+        image.links.iter().any(|link| link.terms.selects_topic(name) && reads_only_state(link, client_id))
+            || (is_admin(client_id) && (name.ends_with("-changelog") || is_compacted(name)))
+    };
     let asked = request.topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.timestamp == LATEST));
-    let with_state = asked.filter(|topic| topic.name.ends_with("-changelog") || is_compacted(&topic.name));
+    let with_state = asked.filter(|topic| has_state(&topic.name));
     with_state.map(|topic| (topic.name.clone(), Uuid::nil())).collect()
 }
 
@@ -61,6 +84,7 @@ pub(super) fn refuse_ends(request: ListOffsetsRequest) -> ListOffsetsResponse {
 mod tests {
     use super::*;
     use kafka::messages::{OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics};
+    use protocol::metadata::links::{Patterns, Terms};
 
     /// A request in the format before version 8, and one in the later format.
     fn offset_fetches(names_partitions: bool) -> [OffsetFetchRequest; 2] {
@@ -79,6 +103,21 @@ mod tests {
         }
         for request in offset_fetches(false) {
             assert!(!resumes_group("rdkafka", &request), "a tool sees the offsets of the mirror");
+        }
+    }
+
+    #[test]
+    fn streams_reads_global_tables_and_source_changelogs_where_its_group_is() {
+        let terms = Terms { groups: Patterns(vec!["shop".to_owned()]), ..Terms::default() };
+        let (link, process) = (Link { terms, ..Link::default() }, Uuid::from_u128(7));
+        for client in ["global-consumer", "admin"] {
+            assert!(reads_only_state(&link, &format!("shop-{process}-{client}")), "{client}");
+            assert!(!reads_only_state(&link, &format!("local-{process}-{client}")), "{client}");
+        }
+        assert!(reads_only_state(&link, "shop-global-consumer"));
+        assert!(reads_only_state(&link, "any-StateUpdater-1-restore-consumer"));
+        for other in ["shop-admin".to_owned(), format!("shop-{process}"), format!("{}a-admin", "é".repeat(30))] {
+            assert!(!reads_only_state(&link, &other), "{other}");
         }
     }
 }
