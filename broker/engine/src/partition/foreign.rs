@@ -20,7 +20,7 @@ use broker_replica::effect::ProduceOutcome;
 use broker_replica::input::{BatchSpan, ForeignBatches, Inheritance, Input, RequestId};
 use broker_replica::lease::Now;
 use broker_replica::producers::Sequence;
-use broker_replica::read::{CopyGoal, SourceEnd};
+use broker_replica::read::SourceEnd;
 
 /// A request to append foreign batches.
 #[derive(Debug)]
@@ -102,10 +102,6 @@ impl Partition {
 
     pub(crate) fn note_source_end(&mut self, found: SourceEnd) {
         self.source_end = Some(found);
-    }
-
-    pub(super) fn copy_goal(&self) -> Option<CopyGoal> {
-        Some(CopyGoal { source: self.source_end?, kept: self.kept_for(self.replica.foreign().link?.id) })
     }
 
     /// Sends batches that were just appended to the followers that have everything before `from`.

@@ -149,7 +149,7 @@ impl Partition {
                 self.search(upto, now, out, Log::newest_record)?
             }
             OffsetQuestion::EpochEnd(epoch) => {
-                let found = self.replica.epoch_end(epoch, leader_epoch, self.copy_goal(), now)?;
+                let found = self.replica.epoch_end(epoch, leader_epoch, self.source_end, now)?;
                 return Ok(found.map(|(epoch, offset)| FoundOffset {
                     offset,
                     time_ms: -1,

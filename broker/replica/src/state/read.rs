@@ -52,14 +52,6 @@ pub struct SourceEnd {
     pub end: u64,
 }
 
-/// How far a mirror's log has to reach to have caught up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CopyGoal {
-    pub source: SourceEnd,
-    /// What the link keeps. Mostly that is the end of its last cut, but it can be lower, or be left from a former log.
-    pub kept: u64,
-}
-
 /// Why a client may not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadRefusal {
@@ -198,15 +190,15 @@ impl Replica {
         &self,
         epoch: LeaderEpoch,
         leader_epoch: Option<LeaderEpoch>,
-        goal: Option<CopyGoal>,
+        source: Option<SourceEnd>,
         now: Now,
     ) -> Result<Option<(LeaderEpoch, u64)>, ReadRefusal> {
         let leadership = self.reading(leader_epoch, now)?;
         if self.own.foreign.is_mirror() {
-            let goal = goal.filter(|goal| goal.source.leader_epoch == leadership.epoch());
+            let source = source.filter(|source| source.leader_epoch == leadership.epoch());
             match self.own.log.last_epoch().filter(|_| !self.may_be_rewound_unnoticed(leader_epoch)) {
                 Some(last) if epoch < last => {}
-                Some(last) if epoch == last => return Ok(Some((epoch, self.last_copied_end(epoch, goal)?))),
+                Some(last) if epoch == last => return Ok(Some((epoch, self.last_copied_end(epoch, source)?))),
                 _ => return Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable)),
             }
         }
@@ -220,11 +212,10 @@ impl Replica {
     /// Where a mirror's last epoch ends. After a rewind, a reader that is ahead may have read what was set aside, so an epoch that the
     /// source has left has no open end. Its real one is known once the copy has caught up. The point of the rewind says
     /// nothing, since a compacted copy can go back to the middle of an epoch.
-    fn last_copied_end(&self, epoch: LeaderEpoch, goal: Option<CopyGoal>) -> Result<u64, ReadRefusal> {
+    fn last_copied_end(&self, epoch: LeaderEpoch, source: Option<SourceEnd>) -> Result<u64, ReadRefusal> {
         let (foreign, end) = (&self.own.foreign, self.own.log.end);
-        // A source that was set back below the shown epoch may still write in this one.
-        let has_caught_up = goal
-            .is_some_and(|CopyGoal { source, kept }| end >= source.end && (epoch < source.source_epoch || kept == end));
+        // A source that was set back below the shown epoch may still write in this one. Its readers can then be ahead of any copy.
+        let has_caught_up = source.is_some_and(|source| epoch < source.source_epoch && end >= source.end);
         match foreign.log.rewind.filter(|_| !foreign.is_fenced() && Some(epoch) < foreign.shown_epoch) {
             None => Ok(OPEN_END),
             Some(_) if has_caught_up => Ok(end),

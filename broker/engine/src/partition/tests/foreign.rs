@@ -345,6 +345,12 @@ fn a_new_copy_that_reaches_the_kept_offset_sets_no_consumer_back() {
         if source_epoch == 3 {
             assert_eq!(trio.offset_and_epoch(check), Err(waits), "the source may have written on");
             trio.with(1, |p, _, _| p.keep_from(link, 4));
+            assert_eq!(
+                trio.offset_and_epoch(check),
+                Err(waits),
+                "also after the last cut, and a consumer has read that"
+            );
+            trio.hear_of_source(SOURCE_EPOCH, 4);
         }
         assert_eq!(trio.offset_and_epoch(check), Ok(Some((4, Some(3)))));
     }
