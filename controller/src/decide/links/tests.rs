@@ -662,6 +662,9 @@ fn a_deleted_copy_is_restored_only_if_the_operator_accepts_that_it_may_be_incomp
         change(&mut world, next);
         assert_eq!(world.refused(execute(restore("shop.orders", "rescued"))).code, ErrorCode::RefusedBySafetyRule);
     }
+    assert!(
+        world.refused(execute(restore("shop.orders", ""))).to_string().contains("offsets of groups that were deleted")
+    );
     let accepting = wire::RestoreTopicRequest { allow_incomplete_copy: true, ..restore("shop.orders", "") };
     world.execute(accepting).expect("restored");
     world.execute(wire::DeleteTopicRequest { name: "shop.orders".to_owned(), ..Default::default() }).expect("deleted");

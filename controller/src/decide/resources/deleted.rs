@@ -42,7 +42,8 @@ impl Decide for wire::RestoreTopicRequest {
         if image.is_deleted_copy(id) && !self.allow_incomplete_copy {
             guards::check_name(image, &name)?;
             let limit = "a topic that this cluster owned; this one is a link's copy, and lacks whatever had not arrived when the other \
-                 cluster deleted it. Restore it there, or accept that with --allow-incomplete-copy";
+                 cluster deleted it. It can also bring back the offsets of groups that were deleted there. Restore it there, \
+                 or accept that with --allow-incomplete-copy";
             return Err(ApiError::bad(ErrorCode::RefusedBySafetyRule, "topic", &self.topic, limit));
         }
         if name != topic.name && image.cluster.allows(Feature::MirroredRestores) {

@@ -202,7 +202,11 @@ async fn restore(Request { admin, input }: Request) -> Planned {
     let name = &found.ok_or_else(missing)?.name;
     let renamed = new_name.as_ref().map(|new_name| format!(", as {new_name}")).unwrap_or_default();
     let allow_incomplete_copy = input.flag("allow_incomplete_copy");
-    let risk = if allow_incomplete_copy { " If it is a link's copy, it may lack its last records." } else { "" };
+    let risk = if allow_incomplete_copy {
+        " If it is a link's copy, it may lack its last records, and bring back the offsets of deleted groups."
+    } else {
+        ""
+    };
     let summary = format!("This restores topic {name} with its records, offsets and configs{renamed}.{risk}");
     let command = Command::new("topic restore").argument(&topic).options("as", &new_name);
     let new_name = new_name.unwrap_or_default();
