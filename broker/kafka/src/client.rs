@@ -140,7 +140,8 @@ impl Client {
         if !is_in_doubt || row.method.permission == Permission::Open {
             return Ok(None);
         }
-        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame, group_lookup)).await
+        let is_java = self.stranded.is_java();
+        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame, group_lookup, is_java)).await
     }
 
     /// Answers a login.

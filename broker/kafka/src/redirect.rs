@@ -76,13 +76,14 @@ impl Redirect {
     }
 
     /// Holds any other request if need be, and returns its response if that is not the usual one. `group_lookup`: what
-    /// asking for a group's coordinator counts as.
+    /// asking for a group's coordinator counts as. `is_java`: the client has named its software as Kafka's own.
     pub(crate) async fn answer(
         &self,
         service: &Service,
         caller: Caller,
         frame: &Bytes,
         group_lookup: Use,
+        is_java: bool,
     ) -> Result<Option<Vec<Bytes>>, Closed> {
         let (key, ..) = RequestHeader::read_fixed(frame)?;
         if key == MetadataRequest::KEY {
@@ -95,7 +96,7 @@ impl Redirect {
             return self.commit(service, caller, frame).await;
         }
         if key == OffsetFetchRequest::KEY {
-            return self.fetch_offsets(service, caller, frame).await;
+            return self.fetch_offsets(service, caller, frame, is_java).await;
         }
         if key == ListOffsetsRequest::KEY {
             return self.list_offsets(service, caller, frame).await;
@@ -127,6 +128,7 @@ impl Redirect {
         service: &Service,
         caller: Caller,
         frame: &Bytes,
+        is_java: bool,
     ) -> Result<Option<Vec<Bytes>>, Closed> {
         let (header, request) = table::read::<OffsetFetchRequest>(frame.clone())?;
         let caller = Caller { client_id: header.client_id, ..caller };
@@ -136,7 +138,8 @@ impl Redirect {
             _ => return Ok(None),
         };
         let Some(link) = link_of(service, &caller, &Subject::Group(group)) else { return Ok(None) };
-        let using = if state::resumes_group(client_id(&caller), &request) { Use::Resume } else { Use::Read };
+        let resumes = state::resumes_group(&request, header.version, client_id(&caller), is_java);
+        let using = if resumes { Use::Resume } else { Use::Read };
         if self.steer(service, link, &caller, using).await == Course::Here {
             return Ok(None);
         }

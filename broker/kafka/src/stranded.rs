@@ -35,6 +35,7 @@ pub(crate) struct Stranded {
     /// When a broker was last fenced. All connections share it.
     fenced_at: Arc<AtomicU64>,
     is_librdkafka: AtomicBool,
+    is_java: AtomicBool,
     /// When the client added offsets to a transaction that has not ended since. It calls the group coordinator next.
     added_offsets_at: AtomicU64,
     /// When it connected, if it has asked for nothing since. If a producer that waits has lost the connection on which it
@@ -54,6 +55,7 @@ impl Stranded {
             let name = software_name(frame).unwrap_or_default();
             let is_librdkafka = name.contains("rdkafka") || name.starts_with("confluent-kafka");
             self.is_librdkafka.store(is_librdkafka, Relaxed);
+            self.is_java.store(name == "apache-kafka-java", Relaxed);
             if is_librdkafka {
                 self.unused_since.store(now(), Relaxed);
             }
@@ -81,6 +83,10 @@ impl Stranded {
 
     pub(crate) fn is_librdkafka(&self) -> bool {
         self.is_librdkafka.load(Relaxed)
+    }
+
+    pub(crate) fn is_java(&self) -> bool {
+        self.is_java.load(Relaxed)
     }
 
     fn has_signs(&self) -> bool {

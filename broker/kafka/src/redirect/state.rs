@@ -14,14 +14,18 @@ use uuid::fmt::Hyphenated;
 
 use crate::handlers::offsets::LATEST;
 
+/// The first version of `OffsetFetch` that can ask for stable offsets.
+const STABLE_SINCE: i16 = 7;
+
 /// Whether a consumer may go on from the answer. It names its partitions, whereas Kafka's tools ask for all offsets of a group.
 ///
-/// Admin clients that are known by their ids may name partitions too. Those of Streams ask for stable offsets.
-pub(super) fn resumes_group(client_id: &str, request: &OffsetFetchRequest) -> bool {
+/// Java's admin client may name partitions too, because it cannot follow: it calls only coordinators whose ids it has from Metadata.
+/// Java's consumer differs from it by asking for stable offsets whenever it can.
+pub(super) fn resumes_group(request: &OffsetFetchRequest, version: i16, client_id: &str, is_java: bool) -> bool {
     let names_partitions = request.topics.as_ref().is_some_and(|topics| !topics.is_empty())
         || request.groups.iter().any(|group| group.topics.as_ref().is_some_and(|topics| !topics.is_empty()));
-    let is_tool = client_id.starts_with("adminclient-") || is_admin(client_id);
-    request.require_stable || (names_partitions && !is_tool)
+    let is_java_admin = (is_java && version >= STABLE_SINCE) || client_id.starts_with("adminclient-");
+    request.require_stable || (names_partitions && !is_java_admin)
 }
 
 /// Whether this may be the admin client that asks how far the state has to be read.
@@ -97,12 +101,17 @@ mod tests {
     #[test]
     fn a_consumer_resumes_from_the_offsets_that_it_names_even_if_they_need_not_be_stable() {
         for request in offset_fetches(true) {
-            assert!(resumes_group("rdkafka", &request) && resumes_group("", &request));
-            assert!(!resumes_group("adminclient-1", &request) && !resumes_group("ops-admin", &request));
-            assert!(resumes_group("shop-admin", &OffsetFetchRequest { require_stable: true, ..request }));
+            for client_id in ["rdkafka", "", "ops-admin"] {
+                assert!(resumes_group(&request, STABLE_SINCE, client_id, false), "{client_id}");
+            }
+            assert!(resumes_group(&request, STABLE_SINCE - 1, "consumer-1", true), "it cannot ask for stable ones");
+            assert!(!resumes_group(&request, STABLE_SINCE - 1, "adminclient-1", true));
+            assert!(!resumes_group(&request, STABLE_SINCE, "lag-monitor", true), "an admin client, whatever its id");
+            let stable = OffsetFetchRequest { require_stable: true, ..request };
+            assert!(resumes_group(&stable, STABLE_SINCE, "consumer-1", true));
         }
         for request in offset_fetches(false) {
-            assert!(!resumes_group("rdkafka", &request), "a tool sees the offsets of the mirror");
+            assert!(!resumes_group(&request, STABLE_SINCE, "rdkafka", false), "a tool sees the offsets of the mirror");
         }
     }
 
