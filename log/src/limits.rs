@@ -243,6 +243,10 @@ pub const DESCRIPTOR_TRIES: u32 = 1_000;
 /// Pause between those attempts, in ms. Most descriptors are held only briefly, so one should soon be free.
 pub const DESCRIPTOR_PAUSE_MS: u64 = 10;
 
+/// How far before and after a corrected header its producer's other batches are looked for, in bytes. Reading them takes some
+/// milliseconds.
+pub const NEIGHBOURS_BYTES: u64 = 4 << 20;
+
 /// How far beyond its base offset a salvage looks for a batch that shows the salt of a segment. That is far more than a segment has,
 /// even a compacted one, and only one random offset in 30,000 lies within it.
 pub const SALVAGE_SEGMENT_OFFSETS_MAX: u64 = 1 << 48;

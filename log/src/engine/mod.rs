@@ -15,6 +15,7 @@ pub(crate) mod head;
 mod join;
 mod loaded;
 pub(crate) mod mend;
+mod neighbours;
 mod newest;
 mod open;
 pub(crate) mod prefetch;

@@ -16,10 +16,11 @@ use protocol::batch::{self, BatchError, Header, Limits, Origin};
 
 use super::Log;
 use super::loaded::Finalized;
+use super::neighbours::Neighbours;
 use super::segments::Frozen;
 use super::times::newest_time;
 use crate::error::{Damage, LogError};
-use crate::limits::{HEADERS_READ_BYTES, SEARCH_DECOMPRESSED_BYTES_MAX};
+use crate::limits::{HEADERS_READ_BYTES, NEIGHBOURS_BYTES, SEARCH_DECOMPRESSED_BYTES_MAX};
 use crate::segment::walk::{Stop, Walker};
 use crate::segment::{
     ChainPoint, EndMark, Entry, Identity, SegmentFile, SegmentIndex, chain_next, changed_byte, segment_path,
@@ -33,6 +34,15 @@ pub struct LimitedRead {
     pub batches: Bytes,
     /// Size in bytes of the first batch if it is too large to be returned, otherwise 0.
     pub withheld: usize,
+}
+
+/// Which corrected headers a walk passes on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Corrections {
+    /// Those that their neighbours agree with.
+    Confirmed,
+    /// All, in the search for such neighbours. Two wrong headers agree no more often than a wrong and a right one.
+    Any,
 }
 
 /// A segment that is open for reading.
@@ -57,13 +67,13 @@ impl Opened {
     }
 
     /// Returns a whole batch and its verified header. `held` is what has already been read from `position` on, which may be less
-    /// or more than the batch. One changed byte is corrected in memory.
+    /// or more than the batch. One changed byte is corrected in memory, and returned as damage.
     fn checked_batch<'a>(
         &self,
         position: u64,
         header: &Header,
         held: &'a [u8],
-    ) -> Result<(Header, Cow<'a, [u8]>), Damage> {
+    ) -> Result<(Header, Cow<'a, [u8]>, Option<Damage>), Damage> {
         let mut bytes = match held.get(..header.total_len()) {
             Some(whole) => Cow::Borrowed(whole),
             None => Cow::Owned(self.read(position, header.total_len())?),
@@ -74,15 +84,15 @@ impl Opened {
         }
         let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
         let mut checked = batch::check(&bytes, &limits, Origin::Cluster);
+        let mut corrected = None;
         if let Err(BatchError::Crc { stored, computed }) = checked
             && let Some((at, bits)) = changed_byte(bytes.len(), stored ^ computed)
         {
-            let damage = self.damage(position + at as u64, "one byte of a batch has changed");
-            tracing::warn!(%damage, "a header was verified in spite of damage; check the disk");
+            corrected = Some(self.damage(position, "a batch does not match its checksum"));
             bytes.to_mut()[at] ^= bits;
             checked = batch::check(&bytes, &limits, Origin::Cluster);
         }
-        Ok((checked.map_err(|e| self.damage(position, e.to_string()))?.header, bytes))
+        Ok((checked.map_err(|e| self.damage(position, e.to_string()))?.header, bytes, corrected))
     }
 
     /// A walker over the batches before the position `end`.
@@ -383,7 +393,7 @@ impl Log {
 
     /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. Each batch is read
     /// whole, because only its checksum covers its producer and its attributes. Errors: damage, except for one changed
-    /// byte that the checksum locates.
+    /// byte that the checksum locates, if the neighbours of its batch confirm the corrected header.
     pub fn headers(&self, from: u64, mut visit: impl FnMut(&Header)) -> Result<(), LogError> {
         self.headers_and_controls(from..self.end, |header, _| visit(header))
     }
@@ -399,7 +409,8 @@ impl Log {
         self.shared.check()?;
         let (mut next, upto) = (range.start.max(self.start), range.end.min(self.end));
         while next < upto {
-            next = self.segment_headers(&self.segment_to_search(next)?, next..upto, usize::MAX, &mut visit)?;
+            let segment = self.segment_to_search(next)?;
+            next = self.segment_headers(&segment, next..upto, usize::MAX, Corrections::Confirmed, &mut visit)?;
         }
         Ok(())
     }
@@ -412,7 +423,36 @@ impl Log {
         if from >= self.end {
             return Ok(from);
         }
-        self.segment_headers(&self.segment_to_search(from)?, from..self.end, most.max(1), &mut visit)
+        let segment = self.segment_to_search(from)?;
+        self.segment_headers(&segment, from..self.end, most.max(1), Corrections::Confirmed, &mut visit)
+    }
+
+    /// Fails with `damage` unless the batches around a corrected header agree with it.
+    fn confirm_correction(&self, header: &Header, damage: Damage) -> Result<(), LogError> {
+        match self.neighbours_of(header) {
+            Ok(neighbours) if neighbours.agree() => {
+                tracing::warn!(%damage, "a header was verified in spite of damage; check the disk");
+                Ok(())
+            }
+            Ok(_) | Err(LogError::Damaged(_)) => Err(damage.into()),
+            Err(other) => Err(other),
+        }
+    }
+
+    fn neighbours_of(&self, header: &Header) -> Result<Neighbours, LogError> {
+        let behind = self.bytes_from(header.base_offset.max(self.start))?;
+        let mut next = self.offset_before_end(behind + NEIGHBOURS_BYTES)?;
+        let upto = match behind.saturating_sub(header.total_len() as u64 + NEIGHBOURS_BYTES) {
+            0 => self.end,
+            beyond => self.offset_before_end(beyond)? + 1,
+        };
+        let mut neighbours = Neighbours::new(*header);
+        while next < upto {
+            let segment = self.segment_to_search(next)?;
+            let mut note = |other: &Header, _: &[u8]| neighbours.note(other);
+            next = self.segment_headers(&segment, next..upto, usize::MAX, Corrections::Any, &mut note)?;
+        }
+        Ok(neighbours)
     }
 
     /// Returns the offset after the segment, or after `most` batches, or where an attempt has to pause. A large batch
@@ -422,6 +462,7 @@ impl Log {
         segment: &Opened,
         Range { start: from, end: upto }: Range<u64>,
         mut most: usize,
+        corrections: Corrections,
         visit: &mut dyn FnMut(&Header, &[u8]),
     ) -> Result<u64, LogError> {
         let entry = segment.index.floor(from);
@@ -461,7 +502,16 @@ impl Log {
                     }
                 }
                 // The chain hash covers the stored checksum, but not the fields that the checksum stands for.
-                let (verified, batch) = segment.checked_batch(cursor.position, &header, rest)?;
+                let (verified, batch, corrected) = segment.checked_batch(cursor.position, &header, rest)?;
+                if let Some(damage) = corrected.filter(|_| corrections == Corrections::Confirmed) {
+                    match self.confirm_correction(&verified, damage) {
+                        Err(LogError::Cold) if cursor.next > from => {
+                            most = 0;
+                            continue;
+                        }
+                        other => other?,
+                    }
+                }
                 header = verified;
                 // A corrected header may end earlier.
                 if header.next_offset() > from {

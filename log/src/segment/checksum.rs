@@ -1,8 +1,7 @@
 //! Finds a changed byte in a batch by its checksum, which covers the header and the records together.
 //!
-//! The result is good for the header only. Wider damage passes for one changed byte of the header 2 times in a million. It passes
-//! for one of the records more often the larger the batch is, but then it is that much less likely to have hit the header. So about
-//! 5 in a million cases of wider damage give a wrong header, at any size. Corrected records are never stored or served.
+//! The result is only a guess: wider damage passes for one changed byte, the more often the larger the batch is. So a corrected header
+//! counts only if its neighbours agree with it (`engine/neighbours.rs`), and corrected records are never stored or served.
 
 use protocol::batch::Header;
 

@@ -2,6 +2,7 @@
 
 mod common;
 mod compaction;
+mod corrections;
 mod data_dir;
 mod disk_faults;
 mod failed_sync;
