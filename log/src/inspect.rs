@@ -169,7 +169,7 @@ pub fn torn_bytes(storage: &dyn Storage, cut: &Truncation) -> Result<(Vec<u8>, u
     let file = storage.open(&cut.file).map_err(LogError::read(&cut.file))?;
     let (position, len) = (cut.position.max(SEGMENT_HEADER_BYTES), cut.bytes.min(MAX_BATCH_BYTES_CEILING as u64));
     let mut bytes = read_up_to(&*file, position, len as usize).map_err(LogError::read(&cut.file))?;
-    salt_at(storage, &cut.file).restore(&mut bytes);
+    salt_at(storage, &cut.file, &bytes).restore(&mut bytes);
     let (mut at, mut records) = (0, 0);
     while let Some(header) = bytes.get(at..).and_then(|rest| Header::parse(rest).ok()) {
         // Either field may be the damaged one.

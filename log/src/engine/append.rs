@@ -14,7 +14,7 @@ use crate::limits::{
 };
 use crate::retention::{Arrival, is_older};
 use crate::segment::walk::does_not_continue;
-use crate::segment::{Dates, Identity, Salt, SegmentFile, SegmentIndex, Times, chain_seed};
+use crate::segment::{Dates, Identity, Owner, Salt, SegmentFile, SegmentIndex, Times, chain_seed};
 use crate::storage::ensure_dir;
 
 impl Log {
@@ -159,7 +159,7 @@ impl Log {
     /// Makes room for `len` bytes at the end of the active segment, or begins a new one.
     fn make_room(&mut self, len: u64) -> Result<(), LogError> {
         let full = |a: &Active| !a.is_empty() && a.index.end + len > self.config.segment_bytes;
-        let lacks_salt = |a: &Active| a.file.identity.salt.is_none() && !Salt::of_new_file(self.owner).is_none();
+        let lacks_salt = |a: &Active| a.file.identity.salt.is_none() && self.salted_owner().is_some();
         self.reopen()?;
         match &self.active {
             None => self.begin_segment(false)?,
@@ -178,6 +178,11 @@ impl Log {
             Some(_) => {}
         }
         if self.config.preallocate { self.reserve(len) } else { Ok(()) }
+    }
+
+    /// The owner, if its new segments get a salt.
+    fn salted_owner(&self) -> Option<Owner> {
+        self.owner.filter(|owner| *owner != Owner::NO_PARTITION)
     }
 
     fn reserve(&mut self, len: u64) -> Result<(), LogError> {
@@ -218,7 +223,8 @@ impl Log {
             Some(active) => (active.index.chain, active.index.epoch()),
             None => (chain_seed(self.end), None),
         };
-        let (reset_count, owner, salt) = (self.reset_count, self.owner, Salt::of_new_file(self.owner));
+        let salt = self.salted_owner().map_or(Salt::NONE, |owner| Salt::of_new_file(owner, self.storage.random()));
+        let (reset_count, owner) = (self.reset_count, self.owner);
         let identity = Identity { reset_count, base: self.end, chain, epoch, salt, owner, compacted: None };
         let reserve = if self.config.preallocate { FIRST_PREALLOCATION_BYTES } else { 0 };
         let (file, allocated, old_bytes) = match self.reuse(identity, was_full)? {

@@ -239,7 +239,7 @@ impl Journal {
             while let Some(Frame { log, content, bytes }) = frame::take_frame(&mut body) {
                 if let Content::Range { end, .. } = content {
                     let (dir, mut batches) = (self.root.join(log), bytes.to_vec());
-                    salt_at(&*self.storage, &segment_path(&dir, end.base)).restore(&mut batches);
+                    salt_at(&*self.storage, &segment_path(&dir, end.base), bytes).restore(&mut batches);
                     on_torn(&dir, end.next, &batches)?;
                 }
             }

@@ -92,7 +92,7 @@ impl Reader {
             buffer: (0, Vec::new()),
         };
         if identity.is_none() {
-            reader.find_salt(Salt::of_new_file(Owner::of_segment(path)), base);
+            reader.find_salt(Owner::of_segment(path), base);
         }
         reader.find_altered_header(base);
         Ok(reader)
@@ -136,15 +136,15 @@ impl Reader {
         self.altered.filter(|(at, _)| *at == position).map(|(_, len)| len)
     }
 
-    /// Finds the salt of a segment without a header. `own` is that of the log's new files.
+    /// Finds the salt of a segment without a header.
     ///
     /// The first batch shows it, unless that is damaged, or has come with the header of another segment. The salt of a reused file is
     /// then lost.
-    fn find_salt(&mut self, own: Salt, base: u64) {
+    fn find_salt(&mut self, owner: Option<Owner>, base: u64) {
         let foreign = self.skip_foreign();
         let shown = self.bytes(self.position, 8).first_chunk().map(|front| Salt::of_batch(*front, base));
         let shown = shown.filter(|salt| Some(*salt) != foreign && self.batch_len(*salt, base).is_some());
-        self.salt = shown.unwrap_or_else(|| if self.has_batch_with(own, base) { own } else { Salt::NONE });
+        self.salt = shown.or_else(|| self.search_salt(owner?, base)).unwrap_or(Salt::NONE);
         self.position = SEGMENT_HEADER_BYTES;
     }
 
@@ -162,12 +162,19 @@ impl Reader {
         Some(identity.salt)
     }
 
-    /// Moves on until it finds a batch with this salt. Skips batches that have none.
-    fn has_batch_with(&mut self, salt: Salt, base: u64) -> bool {
-        while self.position < self.len && self.batch_len(salt, base).is_none() {
+    /// Moves on until it finds a batch with the salt of a new file of this owner. Skips batches that have none.
+    fn search_salt(&mut self, owner: Owner, base: u64) -> Option<Salt> {
+        while self.position < self.len {
+            let salt = Salt::shown_by(*self.bytes(self.position, 8).first_chunk()?, owner, base);
+            self.salt = salt;
+            // Checksums take time, and under this salt any bytes have a likely offset.
+            let is_likely = self.header_at(self.position).is_some_and(|it| it.record_count == it.last_offset_delta + 1);
+            if !salt.is_none() && is_likely && self.batch_len(salt, base).is_some() {
+                return Some(salt);
+            }
             self.position += self.batch_len(Salt::NONE, base).unwrap_or(1);
         }
-        self.position < self.len
+        None
     }
 
     /// Takes this salt, and returns the length of the batch at the position, if that is intact and has offsets of this segment.

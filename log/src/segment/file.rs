@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::Header;
 
 use super::header::{EndMark, FIRST_SEQ, Identity, encode_slot, marks_of, own_identity_of, slot_at};
-use super::salt::{Owner, Salt};
+use super::salt::Salt;
 use crate::error::{Damage, LogError};
 use crate::limits::{PAGE_BYTES, SEGMENT_HEADER_BYTES, SLOT_A_AT};
 use crate::storage::{Shortage, Storage, StorageFile, read_up_to};
@@ -60,10 +60,10 @@ pub(crate) fn segment_base(name: &str, extension: &str) -> Option<u64> {
     (stem.len() == 20 && stem.bytes().all(|b| b.is_ascii_digit())).then(|| stem.parse().ok())?
 }
 
-/// The salt of the segment at `path`. If its header cannot be read, the one that a new file would have there.
-pub(crate) fn salt_at(storage: &dyn Storage, path: &Path) -> Salt {
+/// The salt of the segment at `path`. If its header cannot be read, the one that `stored` shows, which begins with a batch.
+pub(crate) fn salt_at(storage: &dyn Storage, path: &Path, stored: &[u8]) -> Salt {
     let segment = SegmentFile::open(storage, path).ok().and_then(Result::ok);
-    segment.map_or_else(|| Salt::of_new_file(Owner::of_segment(path)), |segment| segment.identity.salt)
+    segment.map_or_else(|| Salt::shown_in(path, stored), |segment| segment.identity.salt)
 }
 
 impl SegmentFile {

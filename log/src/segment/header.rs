@@ -211,7 +211,7 @@ impl Identity {
 
     /// Whether the file held another segment before this one. Assumed if the owner is damaged, which is the safe side.
     pub(crate) fn is_reused(&self) -> bool {
-        !self.salt.is_none() && self.salt != Salt::of_new_file(self.owner)
+        !self.salt.is_none() && self.owner.is_none_or(|owner| !self.salt.is_of_new_file(owner))
     }
 
     /// Whether compaction wrote the segment, and nothing was cut off since. `mark` is its end mark.
@@ -373,7 +373,7 @@ mod tests {
     #[test]
     fn the_owner_is_stored_as_in_the_golden_file_and_without_it_the_file_counts_as_reused() {
         let owner = Owner::of_dir(Path::new("00000000-0000-0001-0000-000000000002-3"));
-        let identity = Identity { salt: Salt::of_new_file(owner), owner, ..PLAIN };
+        let identity = Identity { salt: Salt::of_new_file(owner.expect("a partition"), 0), owner, ..PLAIN };
         let mut page = identity.first_page();
         let hex: String = page[..OWNER_AT + 20].iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, include_str!("../../tests/golden/segment-owner-1.hex").trim());

@@ -10,7 +10,7 @@
 //! | version | more | batches |
 //! |---|---|---|
 //! | 1 | | follow each other without missing offsets |
-//! | 2 | salt | the same; unless the salt is the owner's, bytes of an earlier segment may follow the last one |
+//! | 2 | salt | the same; unless the salt is that of a new file, bytes of an earlier segment may follow the last one |
 //! | 3, by compaction | offset up to which it went, chain hash after the last batch | offsets may be missing |
 
 mod chain;

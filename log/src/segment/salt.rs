@@ -1,9 +1,12 @@
 //! The salt of a segment file, which distinguishes the segment's batches from those that do not belong there: stale ones
-//! that an earlier segment has left in a reused file, and those of another partition that the disk has misdirected.
+//! that an earlier segment has left in a reused file, and those of any other file that the disk has misdirected.
 //!
 //! The first bytes of each batch, up to and including the checksum, are XORed with a stream derived from the salt. A
 //! batch with another salt therefore decodes with a wrong offset and a wrong checksum, even if the start of a new batch
 //! was written over it, so a torn write can never turn stale data into a record.
+//!
+//! Of the mask that a new file's salt puts over offsets, the upper half is random and the lower half is its owner's. So the salt shows
+//! that the file is not a reused one, and if the header is lost, any batch shows the salt.
 
 use std::num::NonZeroU64;
 use std::path::Path;
@@ -11,6 +14,7 @@ use std::path::Path;
 use protocol::batch::Header;
 
 use super::chain::{mix, unmix};
+use super::file::segment_base;
 use crate::data_dir::{RAFT, REGISTRY, parse_partition};
 
 /// The partition that a segment belongs to, as a hash of its topic's id and its number.
@@ -35,6 +39,10 @@ impl Owner {
     pub(crate) fn of_segment(path: &Path) -> Option<Owner> {
         Owner::of_dir(path.parent()?)
     }
+
+    fn offset_mask(self) -> u64 {
+        Salt(self.0.get()).offset_mask()
+    }
 }
 
 /// Zero if batches are stored exactly as they are on the wire.
@@ -48,9 +56,43 @@ impl Salt {
         self == Salt::NONE
     }
 
-    /// The salt of a newly created file. Logs that are no partitions have none.
-    pub(crate) fn of_new_file(owner: Option<Owner>) -> Salt {
-        owner.filter(|owner| *owner != Owner::NO_PARTITION).map_or(Salt::NONE, |owner| Salt(owner.0.get()))
+    /// The salt of a newly created file.
+    pub(crate) fn of_new_file(owner: Owner, random: u32) -> Salt {
+        Salt::with_offset_mask(owner.offset_mask() ^ (u64::from(random) << 32))
+    }
+
+    /// Whether a newly created file of this owner can have this salt.
+    pub(crate) fn is_of_new_file(self, owner: Owner) -> bool {
+        self.offset_mask() as u32 == owner.offset_mask() as u32
+    }
+
+    /// The salt of the segment at `path`, if `stored` begins with one of its batches and the file is not a reused one.
+    pub(crate) fn shown_in(path: &Path, stored: &[u8]) -> Salt {
+        let base = path.file_name().and_then(|name| segment_base(name.to_str()?, "log"));
+        match (Owner::of_segment(path), base, stored.first_chunk::<8>()) {
+            (Some(owner), Some(base), Some(front)) => Salt::shown_by(*front, owner, base),
+            _ => Salt::NONE,
+        }
+    }
+
+    /// The salt of a new file of this owner in which a batch is stored with these first bytes, if its offset is less than 2^32
+    /// above `base`.
+    pub(crate) fn shown_by(stored: [u8; 8], owner: Owner, base: u64) -> Salt {
+        let stored = u64::from_be_bytes(stored);
+        if stored.wrapping_sub(base) <= u64::from(u32::MAX) {
+            return Salt::NONE;
+        }
+        let above_base = (stored ^ owner.offset_mask()).wrapping_sub(base) as u32;
+        Salt::with_offset_mask(stored ^ base.wrapping_add(u64::from(above_base)))
+    }
+
+    /// What the offset of each batch is XORed with.
+    fn offset_mask(self) -> u64 {
+        mix(self.0, 1).swap_bytes()
+    }
+
+    fn with_offset_mask(mask: u64) -> Salt {
+        Salt(unmix(mask.swap_bytes(), 1))
     }
 
     /// Derives the salt for the next segment in the same file from this salt, the data directory's id, and the final
@@ -114,6 +156,22 @@ mod tests {
         assert_eq!((&part[..len], &part[len..]), (&plain[..len], &stored[len..len + 30]));
         salt.restore(&mut stored);
         assert_eq!(stored, plain);
+    }
+
+    #[test]
+    fn any_batch_shows_the_salt_of_a_new_file() {
+        let owner = Owner(NonZeroU64::new(7).expect("not zero"));
+        for random in [0, 1, u32::MAX] {
+            let salt = Salt::of_new_file(owner, random);
+            assert!(salt.is_of_new_file(owner) && !salt.is_of_new_file(Owner::NO_PARTITION));
+            assert!(!salt.next(7, 9).is_of_new_file(owner));
+            for (base, offset) in [(0, 0), (5, 77), ((1 << 32) - 1, (1 << 32) + 3)] {
+                let mut front = u64::to_be_bytes(offset);
+                assert_eq!(Salt::shown_by(front, owner, base), Salt::NONE);
+                salt.combine(&mut front);
+                assert_eq!(Salt::shown_by(front, owner, base), salt);
+            }
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use protocol::batch::{self, Header, Limits, Origin};
 
 use super::header::{Identity, is_spare, own_identity_of};
 use super::walk::{Walker, does_not_continue};
-use super::{Owner, Salt, SegmentIndex};
+use super::{Salt, SegmentIndex};
 use crate::limits::{SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
 use crate::storage::{StorageFile, read_up_to};
 
@@ -51,7 +51,7 @@ pub(crate) fn in_dropped(file: &dyn StorageFile, path: &Path) -> io::Result<(Dis
         Ok(identity) if identity.is_reused() => return Ok((all_batches(file, &identity)?, true)),
         Ok(identity) => identity.salt,
         Err(_) if is_spare(&page) => return Ok((DiscardedTail::NONE, true)),
-        Err(_) => Salt::of_new_file(Owner::of_segment(path)),
+        Err(_) => Salt::shown_in(path, &read_up_to(file, SEGMENT_HEADER_BYTES, Header::LEN)?),
     };
     Ok((up_to_zeros(file, salt, SEGMENT_HEADER_BYTES)?, false))
 }

@@ -2,6 +2,7 @@
 //! are not followed.
 
 use std::ffi::OsStr;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
@@ -300,6 +301,11 @@ impl Storage for FileStorage {
             Err(Errno::WOULDBLOCK) => Err(io::ErrorKind::WouldBlock.into()),
             Err(e) => Err(e.into()),
         }
+    }
+
+    fn random(&self) -> u32 {
+        // The standard library seeds its keys from the system, and changes them for each use.
+        RandomState::new().hash_one(0_u8) as u32
     }
 
     fn boot_id(&self) -> io::Result<Option<String>> {

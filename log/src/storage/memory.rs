@@ -36,6 +36,8 @@ struct State {
     names: Namespace<File>,
     locks: BTreeSet<PathBuf>,
     boot: u64,
+    /// Calls of [`Storage::random`] so far.
+    draws: u32,
     free_space: u64,
     sector: u64,
 }
@@ -86,6 +88,7 @@ impl MemStorage {
             names: Namespace::new(),
             locks: BTreeSet::new(),
             boot: 1,
+            draws: 0,
             free_space: u64::MAX,
             sector: SECTOR_BYTES,
         };
@@ -348,6 +351,12 @@ impl Storage for MemStorage {
             if s.locks.insert(path.to_owned()) { Ok(()) } else { Err(io::ErrorKind::WouldBlock.into()) }
         })?;
         Ok(Box::new(MemLock { disk: self.clone(), path: path.to_owned(), process }))
+    }
+
+    fn random(&self) -> u32 {
+        let mut state = self.inner.state.lock();
+        state.draws = state.draws.wrapping_add(1);
+        state.draws.wrapping_mul(0x9e37_79b9)
     }
 
     fn boot_id(&self) -> io::Result<Option<String>> {

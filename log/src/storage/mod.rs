@@ -58,6 +58,8 @@ pub trait Storage: Send + Sync + Debug {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Takes an exclusive lock on a file, which is created if missing. `WouldBlock`: another process has it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn StorageLock>>;
+    /// A number that tells a new file from the others on this disk. A simulated disk gives the same ones in every run.
+    fn random(&self) -> u32;
     /// Id of the machine's current boot; `None` if unknown. The page cache survives as long as it stays the same.
     fn boot_id(&self) -> io::Result<Option<String>>;
     /// Bytes that a process without privileges can still allocate on the file system of `path`.

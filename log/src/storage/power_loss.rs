@@ -195,6 +195,10 @@ impl Storage for PowerLossStorage {
         self.real.lock(path)
     }
 
+    fn random(&self) -> u32 {
+        self.real.random()
+    }
+
     fn boot_id(&self) -> io::Result<Option<String>> {
         Ok(Some(self.boot_id.clone()))
     }

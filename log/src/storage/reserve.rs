@@ -153,6 +153,7 @@ impl Storage for ReservedStorage {
         sync_dir(path: &Path) -> io::Result<()>;
         try_sync_dir(path: &Path) -> io::Result<()>;
         lock(path: &Path) -> io::Result<Box<dyn StorageLock>>;
+        random() -> u32;
         boot_id() -> io::Result<Option<String>>;
         free_space(path: &Path) -> io::Result<u64>;
         total_space(path: &Path) -> io::Result<u64>;

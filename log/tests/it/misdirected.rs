@@ -1,4 +1,4 @@
-//! Writes of one partition that the disk puts into the files of another, at the same position.
+//! Writes of one log that the disk puts into the files of another, at the same position.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -63,6 +63,27 @@ fn batches_of_another_log_above_the_end_mark_are_cut_off_and_reported() {
     }
 }
 
+/// Writes two logs with the same owner, and puts the third batch of one over that of the other.
+fn assert_told_apart(dir: &Path, other: &Path) {
+    let disk = disk();
+    for parent in [dir, other].into_iter().filter_map(Path::parent) {
+        create_dir_durably(&disk, parent).expect("there is room");
+    }
+    let own = write(&disk, dir, 2, 1);
+    write(&disk, other, 2, 2);
+    let (foreign, at) = (disk.contents(&first_segment(other)).expect("it exists"), FIRST + 2 * own[0].len());
+    let file = disk.open(&first_segment(dir)).expect("it exists");
+    file.write_at(at as u64, &foreign[at..at + own[0].len()]).expect("there is room");
+    let (log, recovery) = Log::open(Arc::new(disk), dir, LogConfig::default()).expect("the log opens");
+    assert_eq!(read_all(&log), own[..2], "from {other:?}");
+    assert!(!recovery.truncated_at_most_one_unfinished_batch() && !recovery.old_bytes, "{recovery:?}");
+}
+
+#[test]
+fn batches_of_another_log_of_the_same_partition_are_cut_off_too() {
+    assert_told_apart(&log_dir(), &log_dir().with_extension("0"));
+}
+
 /// The restart proof rests on it.
 #[test]
 fn foreign_bytes_that_look_like_the_header_of_a_long_batch_are_not_taken_for_an_unfinished_write() {
@@ -99,6 +120,15 @@ fn the_header_of_another_log_is_damage_and_a_salvage_takes_none_of_its_batches()
         }
         assert_eq!(salvage(disk), ((0..hit as u64).collect(), own[hit..].to_vec()), "from {other:?}");
     }
+}
+
+#[test]
+fn a_salvage_finds_the_salt_without_the_header_and_the_first_batch() {
+    let disk = disk();
+    let own = write(&disk, &log_dir(), BATCHES, 1);
+    let file = disk.open(&first_segment(&log_dir())).expect("it exists");
+    file.write_at(0, &[0; FIRST + 30]).expect("there is room");
+    assert_eq!(salvage(disk), (vec![0], own[1..].to_vec()));
 }
 
 #[test]

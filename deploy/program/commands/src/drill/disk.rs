@@ -102,6 +102,10 @@ impl Storage for Hangable<dyn Storage> {
         self.real.lock(path)
     }
 
+    fn random(&self) -> u32 {
+        self.real.random()
+    }
+
     fn boot_id(&self) -> io::Result<Option<String>> {
         self.real.boot_id()
     }

@@ -157,6 +157,10 @@ impl Storage for Overlay {
         Ok(Box::new(()))
     }
 
+    fn random(&self) -> u32 {
+        self.base.random()
+    }
+
     fn boot_id(&self) -> io::Result<Option<String>> {
         self.base.boot_id()
     }
