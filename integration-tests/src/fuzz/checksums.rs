@@ -2,7 +2,8 @@
 
 use super::records::crc32c;
 use crate::random::Random;
-use log::limits::{SEGMENT_HEADER_BYTES, SLOT_A_AT, SLOT_B_AT};
+use log::inspect::SegmentHeader;
+use log::limits::{FORMAT_VERSION, SALTED_SEGMENT_VERSION, SEGMENT_HEADER_BYTES, SLOT_A_AT, SLOT_B_AT};
 use log::state_file::StateFile;
 use log::storage::memory::MemStorage;
 use prost::Message;
@@ -66,9 +67,20 @@ fn words(bytes: &mut [u8], at: usize, count: usize) {
     }
 }
 
+/// Turns a segment with a salt into one without, whose checksums can be corrected.
+fn remove_salt(bytes: &mut [u8]) {
+    let Some(header) = SegmentHeader::parse(bytes) else { return };
+    let first = usize::try_from(SEGMENT_HEADER_BYTES).unwrap_or(0);
+    if bytes.len() >= first && bytes[8..12] == SALTED_SEGMENT_VERSION.to_le_bytes() {
+        header.remove_salt(&mut bytes[first..]);
+        bytes[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
+    }
+}
+
 /// Corrects a segment. Half of the time it resets the end marks to say that nothing is known to be on disk, because
 /// records below a mark would also have to match the mark's hash.
 pub(super) fn segment(rng: &mut Random, bytes: &mut [u8]) {
+    remove_salt(bytes);
     let lower = rng.chance(50);
     for at in [SLOT_A_AT, SLOT_B_AT] {
         let at = usize::try_from(at).unwrap_or(0);

@@ -180,9 +180,9 @@ impl Log {
         if self.config.preallocate { self.reserve(len) } else { Ok(()) }
     }
 
-    /// The owner, if its new segments get a salt.
+    /// The owner, if new segments get a salt. They get none where the path names no owner, since a salvage could not find it.
     fn salted_owner(&self) -> Option<Owner> {
-        self.owner.filter(|owner| *owner != Owner::NO_PARTITION)
+        self.owner.filter(|owner| *owner != Owner::NO_PARTITION || Owner::of_dir(&self.dir).is_some())
     }
 
     fn reserve(&mut self, len: u64) -> Result<(), LogError> {

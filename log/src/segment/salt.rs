@@ -22,7 +22,7 @@ use crate::data_dir::{RAFT, REGISTRY, parse_partition};
 pub(crate) struct Owner(pub(crate) NonZeroU64);
 
 impl Owner {
-    /// Of the registry and the Raft log. Their batches have no salt.
+    /// Of the registry and the Raft log.
     pub(crate) const NO_PARTITION: Owner = Owner(NonZeroU64::MAX);
 
     /// The owner of a log, as far as its path tells. Partitions that were set aside have a suffix after a dot.

@@ -84,6 +84,13 @@ fn batches_of_another_log_of_the_same_partition_are_cut_off_too() {
     assert_told_apart(&log_dir(), &log_dir().with_extension("0"));
 }
 
+#[test]
+fn the_raft_log_and_the_registry_do_not_take_each_others_batches() {
+    let [raft, registry] = ["/data/raft/log", "/data/registry/log-0"].map(Path::new);
+    assert_told_apart(raft, registry);
+    assert_told_apart(registry, raft);
+}
+
 /// The restart proof rests on it.
 #[test]
 fn foreign_bytes_that_look_like_the_header_of_a_long_batch_are_not_taken_for_an_unfinished_write() {
