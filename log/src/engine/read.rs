@@ -470,7 +470,7 @@ impl Log {
         let mut cursor = Cursor::new(&segment.index, entry);
         let (mut held, mut held_at): (Vec<u8>, u64) = (Vec::new(), cursor.position);
         while cursor.next < segment.index.next {
-            if most == 0 {
+            if most == 0 || (corrections == Corrections::Any && cursor.next >= upto) {
                 let next = cursor.next;
                 self.confirm(segment, &mut cursor, &[])?;
                 return Ok(next);
