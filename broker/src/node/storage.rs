@@ -57,6 +57,9 @@ impl OpenedStorage {
         let can_release = metadata.as_ref().is_some_and(|copy| copy.image.cluster.allows(Feature::DamagedReplicas));
         // If no repair came, a proved replica that the controllers cannot release would have to stop the broker.
         if recovered.waits_for_repair() && !can_release {
+            if let Some(copy) = &metadata {
+                recovered.rebuild_only_copies(&copy.image)?;
+            }
             recovered.set_aside_waiting(&data, &mut registry)?;
         }
         restart_state.found = recovered.found;

@@ -54,6 +54,8 @@ pub struct Log {
     dir: PathBuf,
     /// What new segments name as their owner. `None` in a salvage of a log whose partition is unknown.
     pub(crate) owner: Option<Owner>,
+    /// See [`Log::set_only_copy`].
+    is_only_copy: bool,
     config: LogConfig,
     shared: Arc<SharedLogState>,
     frozen: BTreeMap<u64, Frozen>,

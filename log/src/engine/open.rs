@@ -52,6 +52,7 @@ impl Log {
             storage,
             dir: dir.to_owned(),
             owner: Some(Owner::of_dir(dir).unwrap_or(Owner::NO_PARTITION)),
+            is_only_copy: false,
             config,
             undated: dates::undated(&frozen, active.as_ref()),
             start: state.start,

@@ -39,7 +39,7 @@ pub struct LimitedRead {
 /// Which corrected headers a walk passes on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Corrections {
-    /// Those that their neighbours agree with.
+    /// Those that [`Log::confirm_correction`] accepts.
     Confirmed,
     /// All, in the search for such neighbours. Two wrong headers agree no more often than a wrong and a right one.
     Any,
@@ -393,7 +393,7 @@ impl Log {
 
     /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. Each batch is read
     /// whole, because only its checksum covers its producer and its attributes. Errors: damage, except for one changed
-    /// byte that the checksum locates, if the neighbours of its batch confirm the corrected header.
+    /// byte that the checksum locates, if the neighbours of its batch confirm the corrected header or this is the only copy.
     pub fn headers(&self, from: u64, mut visit: impl FnMut(&Header)) -> Result<(), LogError> {
         self.headers_and_controls(from..self.end, |header, _| visit(header))
     }
@@ -427,11 +427,22 @@ impl Log {
         self.segment_headers(&segment, from..self.end, most.max(1), Corrections::Confirmed, &mut visit)
     }
 
-    /// Fails with `damage` unless the batches around a corrected header agree with it.
+    /// Says whether the partition has no other replica that could mend this log. If so, walks over headers also accept a correction
+    /// that no neighbour confirms, and log an error. Otherwise one changed byte would close the partition until a salvage.
+    pub fn set_only_copy(&mut self, is_only_copy: bool) {
+        self.is_only_copy = is_only_copy;
+    }
+
+    /// Fails with `damage` unless the batches around a corrected header agree with it, or this is the only copy.
     fn confirm_correction(&self, header: &Header, damage: Damage) -> Result<(), LogError> {
         match self.neighbours_of(header) {
             Ok(neighbours) if neighbours.agree() => {
                 tracing::warn!(%damage, "a header was verified in spite of damage; check the disk");
+                Ok(())
+            }
+            Ok(_) | Err(LogError::Damaged(_)) if self.is_only_copy => {
+                let (offset, producer) = (header.base_offset, header.producer_id);
+                tracing::error!(%damage, offset, producer, "the only copy goes by an unconfirmed header; check the disk");
                 Ok(())
             }
             Ok(_) | Err(LogError::Damaged(_)) => Err(damage.into()),

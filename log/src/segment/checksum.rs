@@ -1,7 +1,8 @@
 //! Finds a changed byte in a batch by its checksum, which covers the header and the records together.
 //!
 //! The result is only a guess: wider damage passes for one changed byte, the more often the larger the batch is. So a corrected header
-//! counts only if its neighbours agree with it (`engine/neighbours.rs`), and corrected records are never stored or served.
+//! counts only if its neighbours agree with it (`engine/neighbours.rs`), or if the log is the only copy. There about 5 in a million
+//! cases of wider damage give a wrong header. Corrected records are never stored or served.
 
 use protocol::batch::Header;
 

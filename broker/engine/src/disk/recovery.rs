@@ -15,6 +15,7 @@ use log::{JournalLoss, Log, LogConfig, LogError, Recovery};
 use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, TopicId, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::image::MetadataImage;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -47,7 +48,21 @@ impl Recovered {
         self.partitions.values().any(|opened| opened.producers.is_none())
     }
 
-    /// Sets those logs aside like any other damaged ones, so that they are not proved.
+    /// Tries again to derive the producers of those among them that have no other replica, see [`Log::set_only_copy`].
+    pub fn rebuild_only_copies(&mut self, image: &MetadataImage) -> Result<(), LogError> {
+        let is_only_copy = |at| image.topics.partition(at).is_some_and(|state| state.hosts().count() == 1);
+        for opened in self.partitions.values_mut().filter(|it| it.producers.is_none() && is_only_copy(it.at)) {
+            opened.log.set_only_copy(true);
+            opened.producers = match producers::recover(&mut opened.log, opened.at) {
+                Err(LogError::Damaged(_)) => None,
+                other => Some(other?),
+            };
+            opened.log.close_idle_file();
+        }
+        Ok(())
+    }
+
+    /// Sets the waiting logs aside like any other damaged ones, so that they are not proved.
     pub fn set_aside_waiting(&mut self, data: &DataDir, registry: &mut Registry) -> Result<(), LogError> {
         let waiting: Vec<_> = self.partitions.values().filter(|it| it.producers.is_none()).map(|it| it.at).collect();
         for at in waiting {

@@ -269,6 +269,9 @@ impl Partition {
             let known = self.replica.topic_created_ms();
             self.log.belong_to_topic(known.unwrap_or(view.foreign.topic_created_ms));
         }
+        if let Input::Assign(view) = &input {
+            self.log.set_only_copy(view.members.keys().count() == 1);
+        }
         match &input {
             // `append_foreign` has told the log.
             Input::Foreign(_) => {}

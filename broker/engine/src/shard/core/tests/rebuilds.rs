@@ -35,6 +35,10 @@ struct Node {
 impl Node {
     /// Starts after these bytes of the batch at `offset` have changed.
     fn start(id: u32, offset: u64, bytes: &[u64]) -> Self {
+        Self::start_with(batch, id, offset, bytes)
+    }
+
+    fn start_with(batch: fn(u64) -> Vec<u8>, id: u32, offset: u64, bytes: &[u64]) -> Self {
         let (disk, first) = (MemStorage::new(), at(10, 0));
         let (data, recovered) = (Arc::new(data(&disk)), BTreeMap::new());
         let (mut log, _) = data.open_partition(first.topic.0, 0, LogConfig::default()).expect("a new log");
@@ -148,6 +152,52 @@ fn one_changed_byte_does_not_keep_a_replica_from_leading() {
         take(&mut node.core, trio());
         assert!(matches!(node.role(), RoleName::Leader(_)), "byte {byte}");
         node.assert_knows(5);
+    }
+}
+
+/// One byte has changed in a batch whose producer has written no other.
+fn unconfirmed() -> Node {
+    let lone = |offset: u64| {
+        let mut bytes = batch(offset);
+        protocol::batch::set_producer(&mut bytes, offset as i64, 0, 0);
+        bytes
+    };
+    Node::start_with(lone, 1, 0, &[50])
+}
+
+/// Broker 1 is the only replica, and leads in an epoch after that of the batches.
+fn solo() -> MetadataImage {
+    let mut image = brokers();
+    create(&mut image, 10, &[&[1]]);
+    let back = PartitionChange { isr: Some(vec![BrokerId(1)]), elr: Some(Vec::new()), ..elect(1) };
+    for change in [leaderless(&[1]), back] {
+        image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: at(10, 0).topic, changes: vec![change] }));
+    }
+    image
+}
+
+#[test]
+fn only_a_replica_without_peers_goes_by_a_correction_that_no_neighbour_confirms() {
+    let [alone, among_others] = [solo(), trio()].map(|image| {
+        let mut node = unconfirmed();
+        take(&mut node.core, image);
+        node.run(0);
+        node
+    });
+    among_others.assert_waits(5);
+    assert!(matches!(alone.role(), RoleName::Leader(_)));
+    alone.assert_knows(5);
+}
+
+#[test]
+fn a_start_that_may_not_wait_keeps_the_only_copy_if_one_byte_has_changed() {
+    let Node { core, .. } = &mut unconfirmed();
+    core.recovered.clear();
+    let mut registry = Registry::open(core.data.storage(), &core.data.registry_dir()).expect("formatted");
+    let mut recovered = recover(&core.data, &mut registry, &NoCheckpoints, 1).expect("recovers");
+    for (image, waits) in [(trio(), true), (solo(), false)] {
+        recovered.rebuild_only_copies(&image).expect("a sound disk");
+        assert_eq!(recovered.waits_for_repair(), waits);
     }
 }
 
