@@ -370,6 +370,7 @@ mod tests {
                         state: 1,
                         assigned_partitions: partitions(&[0], &[7]),
                         partitions_pending_revocation: partitions(&[1], &[6]),
+                        commit_sequence: 0,
                     }),
                 ),
                 "000800016700016d",

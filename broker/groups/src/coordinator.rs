@@ -12,7 +12,8 @@ use crate::ids::Ids;
 use crate::interests::Interests;
 use crate::limits::{EXPIRY_STEP, GROUPS_MAX, MEMBER_RESERVE_BYTES, STATE_BYTES_MAX};
 use crate::links::{changes_group, is_frozen};
-use crate::pending::{Marker, OUTDATED_CONNECTION, PendingOffsets, Transactions};
+use crate::order::OUTDATED_CONNECTION;
+use crate::pending::{Marker, PendingOffsets, Transactions};
 use crate::requests::{Client, Effect, Now, Record, Request, RequestId, Response};
 use crate::settings::Settings;
 use crate::step::Step;
@@ -111,6 +112,7 @@ impl Coordinator {
             if let Some(consumer) = &mut group.consumer {
                 consumer.begin(&self.settings, now);
             }
+            group.distrust_connections(now.mono);
             group.count();
             let (before, after) = group.renew_interests();
             self.interests.update(id, &before, after, None);
@@ -121,6 +123,7 @@ impl Coordinator {
         self.bytes = self.groups.values().map(Group::bytes).sum();
         self.next_expiry_at = now.mono + self.settings.retention_check_interval_ms;
         self.needs_group_timeouts = true;
+        self.transactions.loaded_at = now.mono;
         self.links_changed_at = (!self.settings.links.is_empty()).then_some(now.mono);
         let deadlines = self.groups.iter().map(|(id, group)| (id.clone(), group.next_deadline())).collect::<Vec<_>>();
         deadlines.into_iter().for_each(|(id, deadline)| self.schedule(&id, deadline));
@@ -178,7 +181,10 @@ impl Coordinator {
             if let Some(needed) = self.transactions.needs(producer, *confirmation).filter(|_| !is_open) {
                 return vec![Effect::ReplyNow(id, Response::CommitInTransaction(Err(needed)))];
             }
-            if client.connection.is_some_and(|on| !self.transactions.admit(producer, epoch, on)) {
+            if client
+                .connection
+                .is_some_and(|on| !self.transactions.admit((producer, epoch), on, client.version, is_open))
+            {
                 return vec![Effect::ReplyNow(id, answer::refuse(request, OUTDATED_CONNECTION))];
             }
             self.transactions.opened(producer, &name);
@@ -208,7 +214,7 @@ impl Coordinator {
 
     /// A marker has come: ends the transaction in all groups in which it has offsets.
     fn end_transaction(&mut self, id: RequestId, marker: &Marker, topics: &dyn Topics, now: Now) -> Vec<Effect> {
-        let groups = match self.transactions.marked(marker) {
+        let groups = match self.transactions.marked(marker, now.mono) {
             Ok(groups) => groups,
             Err(error) => return vec![Effect::ReplyNow(id, Response::EndTransaction(error))],
         };

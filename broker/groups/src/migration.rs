@@ -33,7 +33,7 @@ pub(crate) fn upgrade(group: &mut Group, step: &mut Step<'_>) -> Result<(), &'st
             step.reply_now(request, Response::Sync(SyncGroupResponse { error_code, ..SyncGroupResponse::default() }));
         }
     }
-    let ranks: Vec<_> = classic.members.iter().map(|(id, member)| (id.clone(), member.newest_commit)).collect();
+    let orders: Vec<_> = classic.members.iter().map(|(id, member)| (id.clone(), member.order)).collect();
     group.write(step, Change::ClassicGroup(None));
     let epoch = ConsumerGroupMetadataValue { epoch: generation, ..ConsumerGroupMetadataValue::default() };
     let target_epoch = ConsumerGroupTargetAssignmentMetadataValue {
@@ -45,8 +45,8 @@ pub(crate) fn upgrade(group: &mut Group, step: &mut Step<'_>) -> Result<(), &'st
     members.into_iter().flatten().for_each(|change| group.write(step, change));
     if let Some(consumer) = &mut group.consumer {
         // The records lack these, and the members keep their generation, so a delayed commit would be taken.
-        for (id, rank) in ranks {
-            consumer.members.entry(id).and_modify(|member| member.newest_commit = rank);
+        for (id, order) in orders {
+            consumer.members.entry(id).and_modify(|member| member.order = order);
         }
         consumer.begin(step.settings, step.now);
         step.wake_at(step.now.mono);
@@ -164,7 +164,7 @@ pub(crate) fn downgrade(group: &mut Group, step: &mut Step<'_>) {
     let Some(consumer) = &group.consumer else { return };
     let mut classic = ClassicGroup::restored(restored(consumer, step));
     for (id, member) in &mut classic.members {
-        member.newest_commit = consumer.members.get(id).map_or(0, |former| former.newest_commit);
+        member.order = consumer.members.get(id).map(|former| former.order).unwrap_or_default();
     }
     let tombstones = consumer.tombstones();
     tombstones.into_iter().for_each(|change| group.write(step, change));

@@ -8,7 +8,8 @@ use crate::classic::ClassicGroupState;
 use crate::group::Group;
 use crate::limits::PENDING_WHEN_FULL_MAX;
 use crate::links::is_blank;
-use crate::pending::{OUTDATED_CONNECTION, Pending};
+use crate::order::Commit;
+use crate::pending::Pending;
 use crate::requests::Client;
 use crate::step::Step;
 use crate::topics::{Partition, Topic, Topics};
@@ -47,16 +48,13 @@ pub(crate) fn commit(
     });
     // Without anything to commit it does not matter who asks.
     let committed = committed.collect::<Vec<_>>();
-    let refusal = match producer {
-        _ if committed.is_empty() => None,
-        // The age of a producer's connection says nothing about the commits on its consumer's.
-        Some(_) if client.connection.is_some() => may_commit_in_transaction(group, client, &request, &committed).err(),
-        Some(_) => may_commit_in_transaction(group, client, &request, &committed)
-            .and_then(|()| keep_order(group, client, &request, &found))
-            .err(),
-        None => may_commit(group, client, &request, &committed)
-            .and_then(|()| keep_order(group, client, &request, &found))
-            .err(),
+    let (is_transactional, sets_back) = (producer.is_some(), sets_back(group, &request, &found));
+    let refusal = if committed.is_empty() {
+        None
+    } else {
+        let may = if is_transactional { may_commit_in_transaction } else { may_commit };
+        let commit = Commit { member_id: &request.member_id, client, is_transactional, sets_back };
+        may(group, client, &request, &committed).and_then(|()| group.keep_order(step, commit)).err()
     };
     if refusal.is_none() && !committed.is_empty() {
         refresh_session(group, step, &request.member_id);
@@ -154,33 +152,17 @@ fn may_commit(
     }
 }
 
-/// Rejects a commit that a later one of its member has overtaken. Commits rank by their sequence number, or else by the age of their
-/// connection. `found` has the request's topics.
-fn keep_order(
-    group: &mut Group,
-    client: &Client,
-    request: &OffsetCommitRequest,
-    found: &[Result<Topic<'_>, KafkaError>],
-) -> Result<(), KafkaError> {
-    let rank = client.connection.map_or(client.sequence, |connection| connection.accepted_at);
-    let newest = match (&mut group.consumer, &mut group.classic) {
-        (Some(consumer), _) => consumer.members.get_mut(&request.member_id).map(|member| &mut member.newest_commit),
-        (_, Some(classic)) => classic.members.get_mut(&request.member_id).map(|member| &mut member.newest_commit),
-        (None, None) => None,
-    };
-    let Some(newest) = newest.filter(|_| rank > 0) else { return Ok(()) };
-    if rank >= *newest {
-        *newest = rank;
-        return Ok(());
-    }
-    // A client with a pool of connections uses older ones too, and must still be able to advance.
-    let sets_back = request.topics.iter().zip(found).any(|(asked, topic)| {
+/// Whether the request has an offset below a committed or pending one. `found` has its topics.
+fn sets_back(group: &Group, request: &OffsetCommitRequest, found: &[Result<Topic<'_>, KafkaError>]) -> bool {
+    request.topics.iter().zip(found).any(|(asked, topic)| {
+        let Ok(topic) = *topic else { return false };
         asked.partitions.iter().any(|partition| {
-            let known = topic.ok().and_then(|topic| group.offset_of(topic, partition.partition_index));
-            known.is_some_and(|known| partition.committed_offset < known.offset)
+            let at = partition.partition_index;
+            let pending = group.pending.values().filter_map(|offsets| offsets.get(&at));
+            let mut known = pending.filter(|value| value.topic_id == topic.id).chain(group.offset_of(topic, at));
+            known.any(|value| partition.committed_offset < value.offset)
         })
-    });
-    if sets_back || client.connection.is_none() { Err(OUTDATED_CONNECTION) } else { Ok(()) }
+    })
 }
 
 /// Validates a transactional commit. Older clients send no member id or generation: for them, the transaction coordinator has already

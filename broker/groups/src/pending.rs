@@ -8,7 +8,9 @@
 //! Under `transaction.version` 1 the confirmation and the marker have the transaction's number, and the offsets are stored under it. So they
 //! never join those of another transaction, whatever either log has lost.
 //!
-//! A request that its client has given up may still arrive, and would replace newer offsets. It is recognised by its older connection.
+//! A request that its client has given up may still arrive, and would replace newer offsets. Its connection is then older than the producer's
+//! newest one, than an abort that has kept the epoch, or than this coordinator. The last two are also true of ordinary requests, so they
+//! count only for clients that retry.
 
 use crate::change::Change;
 use crate::group::Group;
@@ -22,8 +24,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use uuid::Uuid;
 
-/// The error for offsets that may be delayed ones. Close their connection then, so that a client which still waits retries on a new one.
-pub const OUTDATED_CONNECTION: KafkaError = KafkaError::CoordinatorNotAvailable;
+/// The first version of TxnOffsetCommit that KafkaJS does not send. That client does not retry after `COORDINATOR_NOT_AVAILABLE`.
+const RETRIED_SINCE: i16 = 2;
+/// The first version of TxnOffsetCommit whose producers have a new epoch for each transaction.
+const OWN_EPOCH_SINCE: i16 = 5;
 
 /// Ends a producer's transaction in one partition of `__consumer_offsets`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,6 +140,10 @@ pub(crate) struct Transactions {
     forgotten: u64,
     /// Each producer's highest epoch, and when the newest connection was accepted on which it has sent offsets in that epoch.
     connections: BTreeMap<i64, (i16, Millis)>,
+    /// The epoch and time of each producer's last abort that has kept its epoch.
+    aborts: BTreeMap<i64, (i16, Millis)>,
+    /// When this coordinator took over.
+    pub(crate) loaded_at: Millis,
 }
 
 impl Transactions {
@@ -148,12 +156,29 @@ impl Transactions {
             last: BTreeMap::new(),
             forgotten: 0,
             connections: BTreeMap::new(),
+            aborts: BTreeMap::new(),
+            loaded_at: 0,
         }
     }
 
-    /// Notes the connection on which a producer sends offsets. Returns false if it has sent some on a newer one.
-    pub(crate) fn admit(&mut self, producer: i64, epoch: i16, connection: ConnectionId) -> bool {
-        let used = (epoch, connection.accepted_at);
+    /// Notes the connection on which a producer sends offsets. Returns false if they may be outdated. `is_open`: its transaction has
+    /// offsets in the group already.
+    pub(crate) fn admit(
+        &mut self,
+        (producer, epoch): (i64, i16),
+        connection: ConnectionId,
+        version: i16,
+        is_open: bool,
+    ) -> bool {
+        let at = connection.accepted_at;
+        let predates_abort = self.aborts.get(&producer).is_some_and(|&(of, aborted_at)| of == epoch && at < aborted_at);
+        // An earlier coordinator may have seen offsets or an abort of this epoch.
+        let may_be_inherited = !self.connections.contains_key(&producer) && (is_open || version < OWN_EPOCH_SINCE);
+        let retries = version >= RETRIED_SINCE || connection.is_known_to_retry;
+        if retries && (predates_abort || (may_be_inherited && at < self.loaded_at)) {
+            return false;
+        }
+        let used = (epoch, at);
         let newest = self.connections.entry(producer).or_insert(used);
         *newest = used.max(*newest);
         // An older epoch is fenced, and must not be told to retry.
@@ -188,10 +213,15 @@ impl Transactions {
 
     /// Records a marker, and returns the groups that may have pending offsets of its producer. Fails if the marker is
     /// from a fenced transaction coordinator.
-    pub(crate) fn marked(&mut self, marker: &Marker) -> Result<BTreeSet<String>, KafkaError> {
+    pub(crate) fn marked(&mut self, marker: &Marker, now: Millis) -> Result<BTreeSet<String>, KafkaError> {
         let Marker { producer, coordinator_epoch, .. } = *marker;
         if self.last.get(&producer).is_some_and(|last| coordinator_epoch < last.coordinator_epoch) {
             return Err(KafkaError::TransactionCoordinatorFenced);
+        }
+        if !marker.commit && !marker.bumps_epoch {
+            // A client can abort while its offsets are under way, and nothing in them tells that transaction from the next.
+            let last = self.aborts.entry(producer).or_insert((marker.epoch, now));
+            *last = (marker.epoch, now).max(*last);
         }
         self.markers += 1;
         self.last.insert(producer, LastMarker { number: self.markers, coordinator_epoch });
@@ -208,6 +238,7 @@ impl Transactions {
         self.forgotten = *middle;
         self.last.retain(|_, last| last.number > self.forgotten);
         self.connections.retain(|producer, _| self.last.contains_key(producer) || self.open.contains_key(producer));
+        self.aborts.retain(|producer, _| self.last.contains_key(producer) || self.open.contains_key(producer));
     }
 }
 

@@ -98,7 +98,7 @@ impl Comparison {
         let is_tagged = |field: &&Value| field.get("tag").is_some();
         let (mut tagged, plain): (Vec<_>, Vec<_>) = theirs.iter().partition(is_tagged);
         tagged.sort_by_key(|field| field["tag"].as_u64());
-        // What only links are told has the key of their request as its tag, or a higher one.
+        // Our own fields have the key of the links' request as their tag, or a higher one.
         let count = ours.fields.iter().filter(|field| field.tag < u32::try_from(LinkRequest::KEY).ok()).count();
         if count != theirs.len() {
             self.differences.push(format!("{at}: {count} fields instead of {}", theirs.len()));

@@ -5,6 +5,7 @@ use crate::change::{Change, detached};
 use crate::consumer::{self, ConsumerGroup};
 use crate::group::Group;
 use crate::limits::{GROUP_BYTES_MAX, ID_BYTES_MAX, MEMBERS_MAX, NEW_MEMBER_JOIN_TIMEOUT_MS};
+use crate::order::CommitOrder;
 use crate::requests::{Client, RequestId, Response};
 use crate::step::{Step, millis};
 use kafka::error::KafkaError;
@@ -63,7 +64,7 @@ impl JoinAttempt<'_> {
             syncing: None,
             is_new: true,
             is_sync_pending: false,
-            newest_commit: 0,
+            order: CommitOrder::default(),
         }
     }
 }

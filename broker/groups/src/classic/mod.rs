@@ -15,6 +15,7 @@ pub(crate) use sync::sync;
 
 use crate::change::{Change, detached};
 use crate::limits::MEMBER_BYTES;
+use crate::order::CommitOrder;
 use crate::requests::{Now, RequestId};
 use crate::step::{Step, millis};
 use bytes::Bytes;
@@ -73,8 +74,8 @@ pub(crate) struct Member {
     pub(crate) is_new: bool,
     /// Whether it has yet to send SyncGroup in this generation.
     pub(crate) is_sync_pending: bool,
-    /// The highest rank of its commits, by which delayed ones are recognised. It is not stored in the log.
-    pub(crate) newest_commit: u64,
+    /// By this, its delayed commits are recognised.
+    pub(crate) order: CommitOrder,
 }
 
 impl Member {
@@ -171,7 +172,7 @@ impl ClassicGroup {
                 syncing: None,
                 is_new: false,
                 is_sync_pending: false,
-                newest_commit: 0,
+                order: CommitOrder::default(),
             };
             (member.member_id.clone(), restored)
         };

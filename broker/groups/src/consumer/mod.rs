@@ -18,6 +18,7 @@ pub(crate) use reconcile::{CurrentAssignment, MemberState};
 
 use crate::change::{Change, detached};
 use crate::limits::MEMBER_BYTES;
+use crate::order::CommitOrder;
 use crate::requests::Now;
 use crate::settings::Settings;
 use crate::step::{Step, millis};
@@ -40,8 +41,8 @@ pub(crate) struct Member {
     /// The principal and address behind the last heartbeat of a member that subscribes by regular expression. This is
     /// not stored in the log, so a new coordinator learns it only from the next heartbeat.
     pub(crate) viewer: Option<Viewer>,
-    /// The highest rank of its commits, by which delayed ones are recognised. It is not stored in the log.
-    pub(crate) newest_commit: u64,
+    /// By this, its delayed commits are recognised.
+    pub(crate) order: CommitOrder,
 }
 
 /// The deadlines at which a member is removed. They are not stored in the log.
@@ -165,7 +166,9 @@ impl ConsumerGroup {
                 self.members.entry(id).or_default().target = target.collect();
             }
             Change::CurrentAssignment(id, value) => {
-                self.hold(&id, value.map(CurrentAssignment::read).unwrap_or_default())
+                let sequence = value.as_ref().map_or(0, |value| value.commit_sequence.cast_unsigned());
+                self.hold(&id, value.map(CurrentAssignment::read).unwrap_or_default());
+                self.members.entry(id).or_default().order.restore(sequence);
             }
             Change::Expression(expression, Some(value)) => drop(self.expressions.insert(expression, value)),
             Change::Expression(expression, None) => drop(self.expressions.remove(&expression)),
@@ -191,8 +194,19 @@ impl ConsumerGroup {
 
     /// Applies a change and appends its record.
     pub(crate) fn write(&mut self, step: &mut Step<'_>, change: Change) {
+        let change = self.with_sequence(change);
         step.record(&change);
         self.apply(change);
+    }
+
+    /// Completes the record of a member's assignment, which also keeps the order of its commits.
+    fn with_sequence(&self, mut change: Change) -> Change {
+        if let Change::CurrentAssignment(id, Some(value)) = &mut change
+            && let Some(member) = self.members.get(id.as_str())
+        {
+            value.commit_sequence = member.order.stored_sequence.cast_signed();
+        }
+        change
     }
 
     /// Everything that has to be in the log.
@@ -202,7 +216,7 @@ impl ConsumerGroup {
         for (id, member) in &self.members {
             changes.push(Change::Member(id.clone(), Some(member.metadata.clone())));
             changes.push(target_change(id, &member.target));
-            changes.push(Change::CurrentAssignment(id.clone(), Some(member.current.written())));
+            changes.push(self.with_sequence(Change::CurrentAssignment(id.clone(), Some(member.current.written()))));
         }
         let expressions = self.expressions.iter();
         changes

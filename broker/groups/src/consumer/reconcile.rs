@@ -94,6 +94,7 @@ impl CurrentAssignment {
             },
             assigned_partitions: written(&self.assigned),
             partitions_pending_revocation: written(&self.revoking),
+            commit_sequence: 0,
         }
     }
 

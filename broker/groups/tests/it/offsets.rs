@@ -504,15 +504,84 @@ fn an_expiry_time_stays_where_earlier_releases_find_it_until_the_upgrade() {
 }
 
 #[test]
-fn a_commit_on_an_older_connection_can_advance_an_offset_but_not_set_it_back() {
+fn a_commit_on_an_older_connection_neither_sets_an_offset_back_nor_undoes_a_rewind() {
     let mut world = World::new();
     let (members, generation) = world.classic_members(1);
-    for (accepted_at, offset, expected) in [(2, 20, 20), (1, 10, 20), (1, 30, 30), (2, 5, 5)] {
+    for (accepted_at, offset, expected) in [(2, 20, 20), (1, 10, 20), (1, 30, 30), (2, 5, 5), (1, 20, 5)] {
         world.connection = Some(protocol::ids::ConnectionId::new(accepted_at, 1));
         let error = if offset == expected { 0 } else { groups::OUTDATED_CONNECTION.code() };
         assert_eq!(world.commit(8, commit(&members[0], generation, 0, offset)), error);
         assert_eq!(world.committed(0).committed_offset, expected);
     }
+}
+
+#[test]
+fn a_new_coordinator_lets_a_member_lower_an_offset_only_on_a_new_connection() {
+    for is_classic in [true, false] {
+        let mut world = World::new();
+        let (id, generation) = if is_classic {
+            let (members, generation) = world.classic_members(1);
+            (members[0].clone(), generation)
+        } else {
+            ("a".to_owned(), Member::join(&mut world, "a").epoch)
+        };
+        let abandoned = world.connect();
+        world.connect();
+        assert_eq!(world.commit(9, commit(&id, generation, 0, 20)), 0);
+        world.fail_over();
+        world.connection = abandoned;
+        assert_eq!(world.commit(9, commit(&id, generation, 0, 10)), groups::OUTDATED_CONNECTION.code());
+        assert_eq!(world.commit(9, commit(&id, generation, 0, 30)), 0, "an ordinary commit needs no new connection");
+        world.connect();
+        assert_eq!(world.commit(9, commit(&id, generation, 0, 5)), 0);
+    }
+}
+
+#[test]
+fn a_delayed_commit_of_a_kafka_client_does_not_replace_the_offsets_of_a_later_transaction() {
+    // In the second case, the transaction is a rewind.
+    for (before, delayed) in [(5, 10), (25, 30)] {
+        let mut world = World::new();
+        let epoch = Member::join(&mut world, "a").epoch;
+        let (of_producer, of_member) = (world.connect(), world.connect());
+        assert_eq!(world.commit(9, commit("a", epoch, 0, before)), 0);
+        let later = TxnOffsetCommitRequest {
+            member_id: "a".into(),
+            generation_id_or_member_epoch: epoch,
+            ..transactions::request(0, 20)
+        };
+        world.connection = of_producer;
+        let needed = world.send_offsets(later.clone(), None).err();
+        assert_eq!(world.send_offsets(later, needed), Ok(0));
+        world.connection = of_member;
+        for _ in 0..2 {
+            assert_eq!(world.commit(9, commit("a", epoch, 0, delayed)), groups::OUTDATED_CONNECTION.code());
+            world.end(marker(0, 1, true));
+            assert_eq!(world.committed(0).committed_offset, 20);
+        }
+        world.connect();
+        assert_eq!(world.commit(9, commit("a", epoch, 0, delayed)), 0);
+    }
+}
+
+#[test]
+fn a_new_coordinator_refuses_a_numbered_commit_that_was_overtaken() {
+    let mut world = World::new();
+    let epoch = Member::join(&mut world, "a").epoch;
+    for (sequence, records) in [(1, 1), (3, 2), (4, 1)] {
+        let before = world.log.len();
+        world.sequence = sequence;
+        assert_eq!(world.commit(9, commit("a", epoch, 0, 20)), 0);
+        assert_eq!(world.log.len() - before, records, "only a skipped number costs a record");
+    }
+    for _ in 0..2 {
+        world.fail_over();
+        world.sequence = 2;
+        assert_eq!(world.commit(9, commit("a", epoch, 0, 10)), groups::OUTDATED_CONNECTION.code());
+        world.log = world.coordinator.snapshot(None, 1 << 20);
+    }
+    world.sequence = 5;
+    assert_eq!(world.commit(9, commit("a", epoch, 0, 5)), 0);
 }
 
 #[test]

@@ -306,6 +306,13 @@ impl World {
         self.ms = end - begin;
     }
 
+    /// Opens a connection for the next requests, and lets a moment pass.
+    pub(crate) fn connect(&mut self) -> Option<protocol::ids::ConnectionId> {
+        self.connection = Some(protocol::ids::ConnectionId::new(self.now().mono, 1));
+        self.pass(1);
+        self.connection
+    }
+
     /// Lets the coordinator see changed topics.
     pub(crate) fn tick(&mut self) {
         let effects = self.coordinator.tick(&self.topics, self.now());

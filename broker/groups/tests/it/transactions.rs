@@ -5,7 +5,6 @@ use crate::support::*;
 use groups::{Client, Confirmation, Effect, Marker, OUTDATED_CONNECTION, Request, RequestId};
 use kafka::error::KafkaError;
 use kafka::messages::*;
-use protocol::ids::ConnectionId;
 
 const UNSTABLE: i16 = 88;
 
@@ -97,10 +96,11 @@ fn a_transaction_that_may_have_ended_needs_a_new_confirmation() {
 #[test]
 fn delayed_offsets_of_an_aborted_transaction_do_not_count_with_the_next() {
     let mut world = World::new();
-    let [abandoned, current] = [1, 2].map(|accepted_at| Some(ConnectionId::new(accepted_at, 1)));
-    world.connection = current;
+    let abandoned = world.connect();
+    world.connect();
     world.transact(0, 20);
     assert_eq!(world.end(marker(0, 1, false)), KafkaError::None);
+    world.connect();
     world.transact(0, 10);
     world.connection = abandoned;
     let delayed = world.send_offsets(request(0, 20), None);
@@ -108,6 +108,56 @@ fn delayed_offsets_of_an_aborted_transaction_do_not_count_with_the_next() {
     assert_eq!((world.committed(0).committed_offset, delayed), (10, Ok(OUTDATED_CONNECTION.code())));
     // The next process with this transactional id may have connected earlier.
     world.transact(1, 30);
+}
+
+#[test]
+fn offsets_that_were_never_retried_do_not_join_the_transaction_after_an_abort() {
+    let send = |world: &mut World, offset| {
+        let mut ask = |confirmation| -> Result<TxnOffsetCommitResponse, Confirmation> {
+            world.ask(3, Request::CommitInTransaction(request(0, offset), confirmation))
+        };
+        let needed = ask(None).err();
+        ask(needed).map(|response| response.topics[0].partitions[0].error_code)
+    };
+    for moves in [false, true] {
+        let mut world = World::new();
+        world.connect();
+        assert_eq!(world.end(marker(0, 1, false)), KafkaError::None);
+        if moves {
+            world.fail_over();
+        }
+        assert_eq!(send(&mut world, 20), Ok(OUTDATED_CONNECTION.code()));
+        world.connect();
+        assert_eq!(send(&mut world, 10), Ok(0));
+    }
+}
+
+#[test]
+fn kafkajs_keeps_its_connection_after_an_abort_and_at_a_new_coordinator() {
+    let mut world = World::new();
+    world.connect();
+    world.fail_over();
+    for offset in [20, 10] {
+        let mut ask = |confirmation| -> Result<TxnOffsetCommitResponse, Confirmation> {
+            world.ask(1, Request::CommitInTransaction(request(0, offset), confirmation))
+        };
+        let needed = ask(None).err();
+        assert_eq!(ask(needed).map(|response| response.topics[0].partitions[0].error_code), Ok(0));
+        assert_eq!(world.end(marker(0, 1, false)), KafkaError::None);
+    }
+}
+
+#[test]
+fn a_new_coordinator_lets_no_delayed_offsets_replace_later_ones_of_their_transaction() {
+    let mut world = World::new();
+    let abandoned = world.connect();
+    world.connect();
+    world.transact(0, 20);
+    world.fail_over();
+    world.connection = abandoned;
+    assert_eq!(world.send_offsets(request(0, 10), None), Ok(OUTDATED_CONNECTION.code()));
+    assert_eq!(world.end(marker(0, 1, true)), KafkaError::None);
+    assert_eq!(world.committed(0).committed_offset, 20);
 }
 
 #[test]

@@ -78,7 +78,14 @@ pub(super) fn id_named(name: &str) -> Option<usize> {
 }
 
 fn closes_connection(heard: &Heard) -> bool {
-    matches!(heard, Heard::Transactions(Ok(transactions::Response::End(it))) if it.error_code == OUTDATED_CONNECTION.code())
+    match heard {
+        Heard::Transactions(Ok(transactions::Response::End(it))) => it.error_code == OUTDATED_CONNECTION.code(),
+        Heard::Group(Ok(groups::Response::CommitInTransaction(Ok(response)))) => {
+            let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+            results.any(|it| it.error_code == groups::OUTDATED_CONNECTION.code())
+        }
+        _ => false,
+    }
 }
 
 fn refuses_member(heard: &Heard) -> bool {

@@ -118,6 +118,9 @@ crate::messages! {
         state: i8 = 0..;
         assigned_partitions: Vec<ConsumerGroupCurrentMemberAssignmentTopicPartitions> = 0..;
         partitions_pending_revocation: Vec<ConsumerGroupCurrentMemberAssignmentTopicPartitions> = 0..;
+    }, tagged {
+        // A tag of our own, which other readers skip.
+        20035 commit_sequence: i64 = 0..;
     }
 
     ConsumerGroupCurrentMemberAssignmentTopicPartitions {
