@@ -16,7 +16,6 @@ mod repair;
 mod rewinds;
 #[cfg(test)]
 mod tests;
-mod unknown_logs;
 
 use bytes::Bytes;
 use log::data_dir::DataDir;
@@ -134,8 +133,6 @@ pub struct ShardCore<Io> {
     overruled: BTreeMap<TopicPartition, Range<u64>>,
     /// Partitions that the registry marks as set aside because the image had no replica of them here, until they have a new log.
     strayed: BTreeSet<TopicPartition>,
-    /// Whether the data directory has the [mark](unknown_logs). None until that matches the image.
-    has_purge_mark: Option<bool>,
     /// Partitions to look at when the turn ends.
     touched: BTreeSet<TopicPartition>,
     deadlines: BTreeSet<(Millis, TopicPartition)>,
@@ -185,7 +182,6 @@ impl<Io: CoreIo> ShardCore<Io> {
             unpurged: BTreeSet::new(),
             overruled: BTreeMap::new(),
             strayed: BTreeSet::new(),
-            has_purge_mark: None,
             touched: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             deadline_of: BTreeMap::new(),
@@ -582,7 +578,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         if self.postponed {
             self.plan_everything(now);
         }
-        self.keep_purge_mark();
+        self.forget_finished_purges();
         self.check_busy();
         self.partitions.remember_ends(now);
         self.measure_loads(now.at);

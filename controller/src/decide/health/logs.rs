@@ -98,7 +98,7 @@ impl LogNotice {
                 if_needed,
             ),
             Reported::TopicUnknown => (
-                "the controllers know neither their topic nor its purge: they have lost it in a recovery or by going back, or have forgotten the purge",
+                "the controllers know neither their topic nor its purge: they have lost it in a recovery or by going back, or do not remember a purge that this broker has missed",
                 "no live topic lacks them",
                 if_needed,
             ),

@@ -32,6 +32,13 @@ pub(super) struct Damaged {
     last_writes: Vec<LastWrite>,
 }
 
+impl Damaged {
+    /// Whether all damaged logs among the strays have been looked at.
+    pub(super) fn is_listed(&self) -> bool {
+        self.unjudged.is_some()
+    }
+}
+
 fn fate_of_last_write(image: &MetadataImage, at: TopicPartition, me: BrokerId) -> Fate {
     let Some(state) = image.topics.partition(at) else { return Fate::Superseded };
     let is_unfenced = |id| image.brokers.get(id).is_some_and(|broker| !broker.is_fenced());

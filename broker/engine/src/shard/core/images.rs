@@ -39,6 +39,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         if image.cluster.allows(Feature::JournalFileList) {
             self.data.journal().keep_file_list();
         }
+        self.note_purges(&change.purged);
         self.image = image;
         self.purge_returned_topics(now);
         let scope = if self.planned && !concerns_all { Scope::Touched(&change.delta) } else { Scope::Everything };
@@ -243,7 +244,8 @@ impl<Io: CoreIo> ShardCore<Io> {
             return view.may_lack(agreed) || view.predates_unclean(agreed);
         }
         // Controllers that were set back begin no new incarnation, so no age shows that they have lost a topic.
-        if self.is_unaccounted_for(at) || created.is_some_and(|ms| self.image.has_purged_only_others(at.topic, ms)) {
+        let is_unaccounted_for = self.image.has_no_trace_of(at) && !self.purges.explains(at.topic, created);
+        if is_unaccounted_for || created.is_some_and(|ms| self.image.has_purged_only_others(at.topic, ms)) {
             return true;
         }
         let lost_below = age::lost_below(&self.image.cluster);

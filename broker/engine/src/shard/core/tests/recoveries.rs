@@ -3,7 +3,6 @@
 use super::*;
 use crate::partition::notices::{Kind, of_set_aside};
 use crate::partition::set_aside::{acknowledged, dismiss};
-use crate::testing::brokers;
 use broker_replica::producers::Producers;
 use protocol::ids::LinkId;
 use protocol::limits::{LINK_EPOCH_GAP, RECOVERY_GAP};
@@ -44,13 +43,12 @@ pub(super) fn reported(core: &Core) -> u64 {
 }
 
 #[test]
-fn a_partition_that_a_recovery_may_have_lost_is_reported_and_a_purged_one_is_not() {
-    for (image, expected) in [(recovered_image(None), 1), (recovered_image(LOSSLESS), 0), (image(), 0)] {
+fn a_partition_that_the_image_does_not_know_is_reported_with_or_without_a_recovery() {
+    for image in [recovered_image(None), recovered_image(LOSSLESS), image()] {
         let mut core = core(&MemStorage::new());
         find(&mut core, at(12, 0));
         take(&mut core, image);
-        assert_eq!(reported(&core), expected);
-        assert_eq!(core.data.strays().expect("lists").len(), 1, "it is kept in any case");
+        assert_eq!((reported(&core), core.data.strays().expect("lists").len()), (1, 1));
     }
 }
 
@@ -312,12 +310,13 @@ fn a_copy_from_before_a_recovery_is_reported_whatever_its_epochs_and_however_its
     // A raised epoch, and that of a source which has had recoveries of its own.
     for epoch in [LINK_EPOCH_GAP, 3 * RECOVERY_GAP] {
         for is_purge in [false, true] {
-            let ordinary = (0, usize::from(is_purge));
+            let ordinary = if is_purge { (0, 1) } else { (2, 0) };
             for (image, expected) in
                 [(recovered_image(None), (2, 0)), (recovered_image(LOSSLESS), ordinary), (image(), ordinary)]
             {
                 let mut core = core(&MemStorage::new());
                 find_copy(&mut core, epoch, 0);
+                core.image = Arc::new(image.clone());
                 assert_eq!(lose_topic(&mut core, image, is_purge), expected, "epoch {epoch}, purge: {is_purge}");
             }
         }
@@ -328,7 +327,7 @@ fn a_copy_from_before_a_recovery_is_reported_whatever_its_epochs_and_however_its
 fn a_copy_that_was_led_since_the_recovery_goes_without_a_report_until_the_next_one() {
     let first = recovered_image(None);
     let second = begin_again(&first, next_incarnation(first.cluster.incarnation, 7), 3);
-    for (last, is_purge, expected) in [(&first, true, (0, 1)), (&first, false, (0, 0)), (&second, true, (2, 0))] {
+    for (last, is_purge, expected) in [(&first, true, (0, 1)), (&first, false, (2, 0)), (&second, true, (2, 0))] {
         let mut core = core(&MemStorage::new());
         find_copy(&mut core, LINK_EPOCH_GAP, 0);
         take(&mut core, raised(first.clone()));
@@ -417,51 +416,51 @@ fn controllers_that_were_set_back_to_a_purge_do_not_delete_the_topic_that_a_link
     }
 }
 
-/// A shard that has run at this `metadata.version`, and then finds a log of this partition.
-fn returning_from(version: u16, at: TopicPartition) -> Core {
-    let (mut core, mut earlier) = (core(&MemStorage::new()), brokers());
-    earlier.cluster.metadata_version = version;
-    take(&mut core, earlier);
-    core.run_housekeeping(NOW);
-    find(&mut core, at);
-    core
+/// The image of controllers that remember no purges.
+fn before_upgrade() -> MetadataImage {
+    let mut image = image();
+    image.cluster.metadata_version = Feature::PurgedTopics.since() - 1;
+    image
 }
 
 #[test]
-fn a_log_is_reported_if_the_controllers_know_neither_its_partition_nor_a_purge_that_they_would_remember() {
-    let since = Feature::PurgedTopics.since();
-    let mut before_upgrade = image();
-    before_upgrade.cluster.metadata_version = since - 1;
-    for (version, at, image, expected) in [
-        (since, at(12, 0), image(), Some(Kind::TopicUnknown)),
-        (since, at(12, 0), before_upgrade, Some(Kind::TopicUnknown)),
-        (since, at(10, 9), image(), Some(Kind::Lacking)),
-        // The broker has missed a move, a purge, or a purge and the upgrade after it.
-        (since, at(10, 1), image(), None),
-        (since, alone(), without_topic(image(), true), None),
-        (since - 1, alone(), without_topic(image(), false), None),
+fn a_log_is_reported_if_the_controllers_know_neither_its_partition_nor_its_purge() {
+    for (at, image, expected) in [
+        (at(12, 0), image(), Some(Kind::TopicUnknown)),
+        (at(12, 0), before_upgrade(), Some(Kind::TopicUnknown)),
+        (at(10, 9), image(), Some(Kind::Lacking)),
+        // The broker has missed a move, or a purge that is remembered.
+        (at(10, 1), image(), None),
+        (alone(), without_topic(image(), true), None),
     ] {
-        let mut core = returning_from(version, at);
+        let mut core = core(&MemStorage::new());
+        find(&mut core, at);
         take(&mut core, image);
-        assert_eq!(noticed(&core).pop().map(|(kind, _)| kind), expected, "{at} from version {version}");
+        assert_eq!(noticed(&core).pop().map(|(kind, _)| kind), expected, "{at}");
     }
 }
 
 #[test]
-fn a_log_from_before_the_upgrade_is_not_reported_because_another_shard_was_faster() {
+fn a_purge_that_only_the_broker_remembers_deletes_the_log_however_long_that_has_to_wait() {
     let mut core = core(&MemStorage::new());
-    take(&mut core, image());
-    find(&mut core, at(12, 0));
+    find(&mut core, alone());
+    core.epoch = None;
+    let change = Change { purged: [alone().topic].into(), ..Change::default() };
+    core.take_image(Arc::new(without_topic(before_upgrade(), false)), &change, NOW);
     core.run_housekeeping(NOW);
-    core.plan_everything(NOW);
-    assert_eq!((reported(&core), core.data.strays().expect("lists").len()), (0, 1));
+    core.register(EPOCH, NOW);
+    assert_eq!((reported(&core), core.data.removed().expect("lists").len()), (0, 1));
+    core.run_housekeeping(NOW);
+    assert!(!core.purges.explains(alone().topic, None), "it is forgotten once it is done");
 }
 
 #[test]
-fn purges_are_not_expected_of_controllers_that_stay_below_the_version_that_remembers_them() {
-    let (mut core, mut older) = (returning_from(Feature::PurgedTopics.since(), alone()), image());
-    older.cluster.metadata_version = Feature::PurgedTopics.since() - 1;
-    take(&mut core, older.clone());
-    core.run_housekeeping(NOW);
-    assert_eq!(lose_topic(&mut core, older, true), (0, 1));
+fn a_purge_that_only_the_broker_remembers_spares_a_later_topic_with_the_same_id() {
+    let purged_ms = image().topics.get(alone().topic).expect("it was created").created_ms;
+    for (created_ms, expected) in [(purged_ms + 1, (2, 0)), (purged_ms, (0, 1))] {
+        let mut core = core(&MemStorage::new());
+        find_copy(&mut core, LINK_EPOCH_GAP, created_ms);
+        core.image = Arc::new(before_upgrade());
+        assert_eq!(lose_topic(&mut core, before_upgrade(), true), expected);
+    }
 }
