@@ -13,6 +13,7 @@ use super::{CoreIo, ShardCore};
 use crate::limits::{PURGE_PAUSE_MS, PURGE_TURN_MS};
 use crate::metadata::reconcile::Op;
 
+/// The purges that this shard has not finished.
 #[derive(Debug, Default)]
 pub(super) struct Purges {
     /// The partitions that have lost their role, and wait for their turn.
