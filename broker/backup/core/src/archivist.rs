@@ -38,7 +38,6 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerId, Millis, TopicPartition};
 use protocol::metadata::backup::Term;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::recovery::follows;
 use protocol::rpc::backup::history_id_bytes;
 use protocol::rpc::pb::admin::v1::BackupProblem;
 use protocol::rpc::pb::archive::v1 as pb;
@@ -53,6 +52,7 @@ use crate::entry::{Entry, Mark};
 use crate::jobs::{Done, Job, JobId, Loaded, StoreDone, StoreJob};
 use crate::leader::Tuning;
 use crate::limits::{RELOAD_MS_MAX, RETRY_MS};
+use crate::lineage::Lineage;
 use crate::offsets::Known;
 use crate::proven::KnownAnchors;
 use crate::repack::Repacked;
@@ -366,10 +366,14 @@ impl Archivist {
     }
 
     fn resume_from(&mut self, Loaded { head, hash, message, state, anchored }: Loaded, is_recovered: bool, now: Now) {
-        if let Some(reason) =
-            head.author.filter(|_| state.is_some()).and_then(|author| self.refusal(author, head.number))
-        {
-            return self.halt(reason);
+        let (lineage, cut) = (self.lineage(), head.number);
+        if state.is_some() && lineage.is_of_successor(&head) {
+            return self.halt(format!("a later archivist has written cut {cut}"));
+        }
+        if state.is_some() && lineage.is_foreign(&head) {
+            return self.halt(format!(
+                "cut {cut} was written by another cluster, such as a clone of this one or its original"
+            ));
         }
         self.own_upto.get_or_insert(head.number + 1);
         self.status.loaded(&head, state.as_ref(), now);
@@ -402,33 +406,8 @@ impl Archivist {
         self.step = Step::Idle;
     }
 
-    /// Why it may not continue a cut of this author.
-    fn refusal(&self, author: pb::Author, cut: u64) -> Option<String> {
-        let (terms, incarnation) = (&self.image.backup.terms, self.image.cluster.incarnation);
-        let index_of = |id: u64| terms.iter().position(|term| term.id == id);
-        if let Some(index) = index_of(author.term_id) {
-            let is_successor = index_of(self.term.id).is_none_or(|own| own < index);
-            if is_successor {
-                return Some(format!("a later archivist has written cut {cut}"));
-            }
-        }
-        let is_forgotten =
-            author.incarnation == incarnation && terms.first().is_some_and(|oldest| author.term < oldest.number);
-        let is_known = index_of(author.term_id).is_some() || is_forgotten || follows(incarnation, author.incarnation);
-        if is_known && !self.has_parted_from(author, cut) {
-            return None;
-        }
-        Some(format!("cut {cut} was written by another cluster, such as a clone of this one or its original"))
-    }
-
-    /// Whether this cluster was copied during the author's term, and before that wrote the cut. Both may then have used the same leader
-    /// epochs for other records. A recovery loses batches too, but leaves their epochs behind.
-    fn has_parted_from(&self, author: pb::Author, cut: u64) -> bool {
-        let tenures = self.image.backup.tenure_of(BatchNo(author.batch_no)).zip(author.tenure_id);
-        let has_other_batch = tenures.is_some_and(|(ours, theirs)| ours != theirs) || self.lacks_anchor(author);
-        // Machines that were copied with their memory go on in the same term.
-        let is_twin = author.term_id == self.term.id && self.own_upto.is_some_and(|upto| upto < cut);
-        is_twin || (has_other_batch && author.incarnation == self.image.cluster.incarnation)
+    fn lineage(&self) -> Lineage {
+        Lineage { image: self.image.clone(), term_id: self.term.id, own_upto: self.own_upto }
     }
 
     fn halt(&mut self, reason: String) {

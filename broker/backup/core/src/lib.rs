@@ -20,6 +20,7 @@ mod holes;
 mod jobs;
 mod leader;
 pub mod limits;
+mod lineage;
 mod lost_start;
 mod mirrored_offsets;
 mod offsets;

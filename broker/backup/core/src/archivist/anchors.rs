@@ -31,13 +31,6 @@ impl Archivist {
         self.work.anchors.wanted
     }
 
-    /// Whether the image lacks the author's anchor, and cannot have dropped it for its age.
-    pub(super) fn lacks_anchor(&self, author: pb::Author) -> bool {
-        let backup = &self.image.backup;
-        let is_older = backup.anchors.first().is_some_and(|oldest| author.batch_no <= oldest.after.0);
-        !is_older && author.anchor.is_some_and(|id| !backup.has_anchor(id))
-    }
-
     /// After the history was loaded. If the image lacks its anchor, that of the `earlier` state takes its place.
     pub(super) fn load_anchor(&mut self, earlier: Option<&State>) {
         let work = &mut self.work;
