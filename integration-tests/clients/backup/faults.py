@@ -264,7 +264,8 @@ def clone(options: argparse.Namespace) -> list[Figure]:
         expect("whether the clone can pin", cluster.attempt("backup pin never").returncode > 0, True)
         cluster.command("backup start --store far --take-over")
         cluster.pin("clone")
-        cluster.await_sound()
+        cluster.await_sound(3, "backup-superseded")
+        cluster.await_finding("backup-superseded", "note", "rival-")
         for pin, expected in [("original", original), ("clone", cloned)]:
             cluster.command(f"{RESTORE} --pin {pin} --topic orders --as {pin} {NOW}")
             same(f"the records of the {pin}", read(cluster, pin), expected)

@@ -1,7 +1,7 @@
 //! Chooses the cut that a restore uses, and says exactly which offsets it has.
 //!
 //! Unless an inexact one is asked for, the cut is exact and complete for what is wanted. Whatever makes it older or poorer than the caller
-//! may expect is an error or a warning.
+//! may expect is an error or a warning. A cut that a [`Rival`] disputes has to be named.
 
 use crate::chain::{CutHash, Link, StoredCut};
 use crate::completion::{Completion, Lack, Verdict};
@@ -9,6 +9,7 @@ use crate::error::{ArchiveError, Result, tolerate};
 use crate::history::Archive;
 use crate::limits::{CANDIDATE_PARTITIONS_MAX, CATALOG_PROBES_MAX, SAME_TIME_MS, SEARCH_CUTS, WARNINGS_MAX};
 use crate::pb;
+use crate::rivals::Rival;
 use crate::rows::{label, span_of, time_text, topic_id};
 use crate::state::State;
 use futures_util::future::BoxFuture;
@@ -63,12 +64,18 @@ pub struct Chosen {
 }
 
 impl Archive {
+    /// Fails with [`ArchiveError::Conflict`] if it would take a disputed cut that the caller has not named.
     pub fn choose<'a>(&'a self, wanted: &'a Wanted) -> BoxFuture<'a, Result<Chosen>> {
         // Boxed, so that it is compiled once.
-        Box::pin(self.choose_unboxed(wanted))
+        Box::pin(self.choose_unboxed(wanted, matches!(wanted.moment, Moment::Cut(_) | Moment::Pin(_))))
     }
 
-    async fn choose_unboxed(&self, wanted: &Wanted) -> Result<Chosen> {
+    /// Only warns of a dispute. It is for callers that restore nothing.
+    pub fn choose_even_disputed<'a>(&'a self, wanted: &'a Wanted) -> BoxFuture<'a, Result<Chosen>> {
+        Box::pin(self.choose_unboxed(wanted, true))
+    }
+
+    async fn choose_unboxed(&self, wanted: &Wanted, may_be_disputed: bool) -> Result<Chosen> {
         let (newest, floor) = (self.newest_cut().await?.unwrap_or(0), self.floor().await?);
         if newest == 0 {
             return Err(ArchiveError::NotInBackup(format!("history {} has no cut yet", self.id())));
@@ -95,8 +102,13 @@ impl Archive {
         warnings.extend(search.passed_after(number));
         drop(search);
         let state = self.load(number).await?;
+        match dispute(&self.rivals().await?, state.head()) {
+            Some(refusal) if !may_be_disputed => return Err(ArchiveError::Conflict(refusal)),
+            warning => warnings.extend(warning),
+        }
         let topics = live_ids(state.catalog(), &wanted.topics).map_err(|name| no_topic(&state, name))?;
         warnings.extend(superseded_warning(state.head(), floor));
+        warnings.extend(recovery_warning(state.head(), floor));
         warnings.extend(self.left_out(&state, &wanted.topics, newest).await);
         let doubt = doubt(state.head(), &topics, wanted.groups).map(str::to_owned);
         if let Some(reason) = doubt.as_ref().filter(|_| !wanted.inexact) {
@@ -160,6 +172,33 @@ impl Archive {
         }
         Ok(None)
     }
+}
+
+/// Why the cut may be a clone's, and what to do about it.
+fn dispute(rivals: &[Rival], cut: &pb::Cut) -> Option<String> {
+    let rival = rivals.iter().filter(|rival| rival.disputes(cut)).max_by_key(|rival| rival.seen)?;
+    let (number, name) = (cut.number, rival.pin_name());
+    let other = match rival.last_own {
+        0 => "an earlier --cut".to_owned(),
+        _ => format!("--pin {name}"),
+    };
+    Some(format!(
+        "cut {number} may be a clone's, with old records under a new time, because {}. If the cluster that has written cut \
+         {number} has served your clients, give --cut {number}, and otherwise {other}",
+        rival.account()
+    ))
+}
+
+/// Lost offsets and settings look like changed ones, so it warns even if no records are lost.
+fn recovery_warning(cut: &pb::Cut, floor: u64) -> Option<String> {
+    let recovery = cut.recovery.filter(|it| it.last_cut >= floor.max(1) && it.last_cut != it.superseded)?;
+    Some(format!(
+        "cut {} may lack offsets and settings that cut {last} has: a cluster has continued the backup after `quorum recover` or \
+         `dc failover`. If that cluster has served your clients, keep to this cut. If it was a clone, restore cut {last} or the \
+         last complete one before it",
+        cut.number,
+        last = recovery.last_cut
+    ))
 }
 
 /// The time of a cut says nothing of the age of its records if a clone has written it. The warning ends when the earlier cut has expired.

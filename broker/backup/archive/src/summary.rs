@@ -72,7 +72,7 @@ impl Archive {
             summary.warnings.extend(replacement.map(|damage| damage.to_string()));
         }
         let any = Wanted { moment: Moment::Latest, topics: Topics::Named(Vec::new()), groups: false, inexact: true };
-        match self.choose(&any).await {
+        match self.choose_even_disputed(&any).await {
             Ok(chosen) => {
                 describe(&chosen.state, &mut summary);
                 summary.warnings.extend(chosen.warnings);

@@ -12,6 +12,7 @@
 //!   * A round begins after the cut before is written, unless the store is away (`backlog`). A cut is encoded once, however often it has to be sent.
 //!   * It writes nothing without its broker's lease, so a disconnected archivist leaves the history to its successor.
 //!   * After `quorum recover`, it leaves the history to a cluster that is still writing it (`recovery`).
+//!   * It leaves a pin in the store if it finds that another cluster uses the history (`rivals`).
 
 mod anchors;
 mod backlog;
@@ -27,6 +28,7 @@ mod partial;
 mod recovery;
 mod reported;
 mod reviews;
+mod rivals;
 mod rounds;
 mod seals;
 mod status;
@@ -70,6 +72,8 @@ use recovery::Watch;
 use reported::Reported;
 use reviews::Cause;
 pub use reviews::{MENDING, PIN_DAMAGED, WINDOW_DAMAGED};
+pub use rivals::DISPUTED;
+use rivals::Rivals;
 use rounds::{Draft, Round};
 use seals::Sealing;
 use status::Status;
@@ -112,6 +116,8 @@ enum Asked {
     Map { is_check: bool },
     Repack { round: u64, began_ms: u64, marks: BTreeMap<TopicPartition, (u64, Mark)> },
     Note,
+    PinRival,
+    Rivals,
 }
 
 /// The state that builds on the loaded cut. It is discarded if the store turns out to have another newest cut.
@@ -176,6 +182,7 @@ pub struct Archivist {
     work: Work,
     status: Status,
     expiries: Expiries,
+    rivals: Rivals,
     last_job: u64,
     jobs: Vec<Job>,
 }
@@ -201,6 +208,7 @@ impl Archivist {
             work: Work::default(),
             status: Status::new(now.mono),
             expiries: Expiries::default(),
+            rivals: Rivals::default(),
             last_job: 0,
             jobs: Vec::new(),
         }
@@ -223,7 +231,7 @@ impl Archivist {
 
     pub fn next_deadline(&self) -> Option<Millis> {
         let of_cut = if let Step::Cutting(cutting) = &self.step { cutting.1.deadline() } else { None };
-        self.wake_at.into_iter().chain(of_cut).chain(self.work.checks.next_deadline()).min()
+        self.wake_at.into_iter().chain(of_cut).chain(self.work.checks.next_deadline()).chain(self.pin_rival_at()).min()
     }
 
     pub fn tick(&mut self, now: Now) -> Vec<Job> {
@@ -232,6 +240,7 @@ impl Archivist {
             self.advance(now);
         }
         self.begin_checks(now);
+        self.pin_rival(now);
         mem::take(&mut self.jobs)
     }
 
@@ -270,6 +279,9 @@ impl Archivist {
             },
             (Some(Asked::Note), Done::Store(_, Ok(StoreDone::Note(note)))) => self.expiries.read(note),
             (Some(Asked::Note), Done::Store(_, Err(error))) => self.expiries.read_failed(error, now.mono),
+            (Some(Asked::PinRival), Done::Store(_, Ok(StoreDone::Rivals(all)))) => self.rivals.pinned(all),
+            (Some(Asked::PinRival), Done::Store(_, Err(error))) => self.rivals.pin_failed(error),
+            (Some(Asked::Rivals), Done::Store(_, Ok(StoreDone::Rivals(all)))) => self.rivals.listed(all),
             (Some(Asked::Links), Done::Links(_, answer)) => self.links_answered(answer.ok(), now),
             (Some(Asked::Store), Done::Store(_, Ok(done))) => self.stored(done, now),
             (Some(Asked::Store), Done::Store(_, Err(error))) => self.store_failed(error, now),
@@ -330,7 +342,8 @@ impl Archivist {
                 | StoreDone::Reviewed(_)
                 | StoreDone::Mapped(_)
                 | StoreDone::Repacked(_)
-                | StoreDone::Note(_),
+                | StoreDone::Note(_)
+                | StoreDone::Rivals(_),
                 _,
             ) => self.load_again(),
         }
@@ -370,10 +383,13 @@ impl Archivist {
         if state.is_some() && lineage.is_of_successor(&head) {
             return self.halt(format!("a later archivist has written cut {cut}"));
         }
-        if state.is_some() && lineage.is_foreign(&head) {
-            return self.halt(format!(
-                "cut {cut} was written by another cluster, such as a clone of this one or its original"
-            ));
+        if lineage.is_foreign(&head) {
+            if state.is_some() {
+                let reason =
+                    format!("cut {cut} was written by another cluster, such as a clone of this one or its original");
+                return self.halt_for_rival(reason, &head, now);
+            }
+            self.dispute(&head, now.mono);
         }
         self.own_upto.get_or_insert(head.number + 1);
         self.status.loaded(&head, state.as_ref(), now);

@@ -2,7 +2,7 @@
 //!
 //! Invariant: whoever runs it gives it exactly one [`Done`] for each [`Job`], within a bounded time.
 
-use archive::{Archive, CutHash, CutOutcome, EncodedCut, Mapped, Note, State};
+use archive::{Archive, CutHash, CutOutcome, EncodedCut, Mapped, Note, Rival, State};
 use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BrokerId;
@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::check::{self, Check, Checked};
+use crate::dispute::{self, Dispute};
 use crate::proven::KnownAnchors;
 use crate::repack::{self, Repack, Repacked};
 use crate::review::{self, Attempt, Reviewed};
@@ -69,6 +70,8 @@ pub enum StoreJob {
     },
     Repack(Box<Repack>),
     ReadNote,
+    PinRival(Box<Dispute>),
+    ListRivals,
 }
 
 #[derive(Debug)]
@@ -86,6 +89,7 @@ pub enum StoreDone {
     Mapped(Mapped),
     Repacked(Repacked),
     Note(Option<Note>),
+    Rivals(Vec<Rival>),
 }
 
 /// Where the history stands.
@@ -131,6 +135,9 @@ async fn attempt(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError
         StoreJob::Map { cuts, section_bytes } => StoreDone::Mapped(archive.map_cuts(cuts, section_bytes).await?),
         StoreJob::Repack(order) => StoreDone::Repacked(repack::run(archive, &order).await?),
         StoreJob::ReadNote => StoreDone::Note(archive.last_note().await?),
+        // Boxed, so that this rare job does not make the futures of all others larger.
+        StoreJob::PinRival(order) => StoreDone::Rivals(Box::pin(dispute::pin(archive, &order)).await?),
+        StoreJob::ListRivals => StoreDone::Rivals(archive.rivals().await?),
         StoreJob::Write(cut) => write(archive, &cut).await?,
     })
 }

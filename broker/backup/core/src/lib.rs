@@ -14,6 +14,7 @@ mod catalog;
 mod check;
 mod continuation;
 mod digest;
+mod dispute;
 mod ends;
 mod entry;
 mod holes;
@@ -34,7 +35,9 @@ mod seal;
 mod tests;
 mod upload;
 
-pub use archivist::{Archivist, ERASURE_LATE, HALTED, MENDING, Now, PIN_DAMAGED, SUPERSEDED, UNREAD, WINDOW_DAMAGED};
+pub use archivist::{
+    Archivist, DISPUTED, ERASURE_LATE, HALTED, MENDING, Now, PIN_DAMAGED, SUPERSEDED, UNREAD, WINDOW_DAMAGED,
+};
 pub use catalog::catalog;
 pub use jobs::{Done, Job, JobId, Loaded, StoreDone, StoreJob, run_store_job};
 pub use leader::{Leader, Logs, Throttle, Tuning};

@@ -8,6 +8,7 @@ mod leaders;
 mod mirrors;
 mod outages;
 mod rewrites;
+mod rivals;
 mod rows;
 mod salvages;
 mod world;

@@ -252,6 +252,7 @@ impl Backups {
             }
             if clock::now() >= deadline {
                 let of_older_cuts = [
+                    backup::DISPUTED,
                     backup::ERASURE_LATE,
                     backup::MENDING,
                     backup::PIN_DAMAGED,

@@ -24,7 +24,8 @@ impl Backups {
             (Wanted { moment: Moment::Latest, topics, groups: false, inexact: false }, self.clone());
         self.off_shard(async move {
             let archive = backups.archive(&backup).await?;
-            let mut chosen = archive.choose(&wanted).await?;
+            // The caller compares the batches with its own, so another cluster's do no harm.
+            let mut chosen = archive.choose_even_disputed(&wanted).await?;
             let span = chosen.spans.get_mut(&at).ok_or_else(absent)?;
             *span = offsets.start..offsets.end.min(span.end);
             let (mut parts, mut batches) = (archive.records(&chosen, &[(at, 0)].into(), true), Vec::new());

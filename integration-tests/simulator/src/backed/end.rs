@@ -10,6 +10,7 @@ use crate::laws::{Law, holds};
 use crate::linked::partitions_in;
 use crate::simulation::Simulation;
 use crate::sometimes::Sometimes;
+use archive::Rival;
 use protocol::ids::Millis;
 
 /// How long an application may get nothing done in a healed cluster, beside its pauses. Leaders may still move.
@@ -56,7 +57,9 @@ impl Simulation {
         })?;
         self.judge_backed_logs()?;
         for run in self.clusters().filter_map(Cluster::backed) {
-            run.refused_pins().iter().for_each(|object| run.bucket.objects.remove(object));
+            // No clone is left, so the operator ends all disputes.
+            let of_rivals = run.objects_of_pins(|name| Rival::of_pin(name).is_some());
+            run.refused_pins().iter().chain(&of_rivals).for_each(|object| run.bucket.objects.remove(object));
             run.laws
                 .judge(&run.world)
                 .and_then(|()| run.finish_copy())
@@ -161,13 +164,23 @@ impl Backed {
         Ok(())
     }
 
-    /// A pin of the operator that has lost the race with an expiry stays until it is removed, and `verify` rightly misses its cut.
+    /// A pin that has lost the race with an expiry stays until it is removed, and `verify` rightly misses its cut.
     pub(super) fn refused_pins(&self) -> Vec<String> {
+        let has_witness =
+            |name: &str| self.objects_of_pins(|other| other == name).iter().any(|it| it.contains("/witnesses/"));
+        self.objects_of_pins(|name| match Rival::of_pin(name) {
+            Some(_) => !has_witness(name),
+            None => name.starts_with(PIN) && !self.laws.cuts.pins.contains_key(name),
+        })
+    }
+
+    /// The pins with such names, and their witnesses.
+    fn objects_of_pins(&self, is_meant: impl Fn(&str) -> bool) -> Vec<String> {
         let mut objects = self.bucket.objects.names();
         objects.retain(|object| {
             let pin = object.split_once("/pins/").map(|(_, name)| name);
             let pin = pin.or_else(|| Some(object.split_once("/witnesses/")?.1.split_once('-')?.1));
-            pin.is_some_and(|name| name.starts_with(PIN) && !self.laws.cuts.pins.contains_key(name))
+            pin.is_some_and(&is_meant)
         });
         objects
     }

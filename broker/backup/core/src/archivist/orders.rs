@@ -114,7 +114,10 @@ impl Archivist {
         for report in reports {
             match self.take_report(marks, report) {
                 Ok(is_progress) => has_progress |= is_progress,
-                Err(reason) => return self.halt(reason),
+                Err(reason) => {
+                    let head = self.work.head.clone();
+                    return self.halt_for_rival(reason, &head, now);
+                }
             }
         }
         let peer = self.work.peers.entry(from).or_default();

@@ -56,11 +56,12 @@ impl Archivist {
         self.status.forget_cuts();
         self.wake_at = Some(watch.until);
         if watch.advances >= RECOVERY_LOOKS_MAX {
-            self.halt(format!(
+            let reason = format!(
                 "another cluster has kept writing cuts, up to cut {}, since the controllers of this one were recovered: this one \
                  may be a clone of it; if the other is shut down for good, stop and start the backup here to continue its cuts",
                 head.number
-            ));
+            );
+            self.halt_for_rival(reason, head, now);
         }
         false
     }

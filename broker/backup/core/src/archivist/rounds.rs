@@ -369,6 +369,7 @@ impl Archivist {
         self.send_keeps(now.mono);
         self.order_map(&cut, now);
         self.read_note(now.mono);
+        self.list_rivals(now.mono);
         Ok(())
     }
 }

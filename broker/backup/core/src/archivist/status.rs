@@ -330,7 +330,7 @@ impl Archivist {
 
     fn problems(&self, now: Millis) -> Vec<BackupProblem> {
         if let Some(halted) = self.halted() {
-            return vec![halted];
+            return [halted].into_iter().chain(self.unpinned_problem()).collect();
         }
         let no_recent_cut = self.damage_problem().or_else(|| self.waiting_problem(now)).or_else(|| self.behind(now));
         let unusable = self.store_problem(now).or_else(|| self.check_problem(now));
@@ -341,6 +341,8 @@ impl Archivist {
             .chain(self.review_problems())
             .chain(self.erasure_problems(now))
             .chain(self.superseded_problem())
+            .chain(self.unpinned_problem())
+            .chain(self.rival_problem())
             .collect()
     }
 

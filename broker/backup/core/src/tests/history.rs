@@ -143,7 +143,7 @@ fn a_clone_stops_and_says_why_and_a_take_over_uploads_its_own_records() {
 
     let mut taking_over = clone.begin_term(true);
     clone.run(&mut taking_over, 0);
-    assert_eq!((clone.problems(&taking_over).len(), clone.copy(1).generation), (0, 3));
+    assert_eq!((clone.problems(&taking_over), clone.copy(1).generation), (vec![crate::SUPERSEDED.to_owned()], 3));
     clone.assert_backed_up();
     original.round(&mut running);
     assert!(original.halted(&running).contains("cut 3 was written by another cluster"));
@@ -268,8 +268,9 @@ fn a_restore_of_a_cut_from_an_old_clone_names_the_last_cut_of_the_original() {
             block_on(clone.archive.choose(&wanted)).unwrap().warnings
         };
         let latest = warnings(Moment::Latest);
-        assert_eq!(latest.len(), usize::from(is_old), "{latest:?}");
-        assert!(latest.iter().all(|warning| warning.contains("lacks records that cut 2 has")), "{latest:?}");
+        let lacks =
+            if is_old { "lacks records that cut 2 has" } else { "may lack offsets and settings that cut 2 has" };
+        assert!(matches!(&latest[..], [warning] if warning.contains(lacks)), "{latest:?}");
         assert_eq!(block_on(clone.archive.summary()).unwrap().warnings, latest);
         assert_eq!(warnings(Moment::Cut(2)), NONE);
     }

@@ -275,6 +275,12 @@ async fn search(
                 first.get_or_insert((archive, chosen));
             }
             Err(error) if error.code == ErrorCode::StoreUnreachable => return Err(error),
+            // A disputed history fits, so no other may take its place.
+            Err(error)
+                if error.code == ErrorCode::WrongBackupState && !matches!(request.moment, Some(Asked::Pin(_))) =>
+            {
+                return Err(about(&format!("history {id}"), error));
+            }
             Err(error) => refusals.push(about(&format!("history {id}"), error)),
         }
     }

@@ -105,14 +105,14 @@ impl Cuts {
         self.get(*self.complete.last()?)
     }
 
-    /// The cut that a restore takes if it names no moment. None: it is a clone's.
+    /// The cut that a restore takes if it names no moment, or offers if that is disputed. None: it is a clone's.
     pub(super) fn latest(&mut self) -> Result<Option<&State>, ArchiveError> {
         let number = match self.latest {
             Some((written, number)) if written == self.written.len() && !self.is_shared => number,
             _ => {
                 let archive = self.archive.as_ref().expect("only a backup that was started has an RPO");
                 let wanted = Wanted { moment: Moment::Latest, topics: Topics::All, groups: true, inexact: false };
-                block_on(archive.choose(&wanted))?.state.head().number
+                block_on(archive.choose_even_disputed(&wanted))?.state.head().number
             }
         };
         self.latest = Some((self.written.len(), number));
@@ -467,7 +467,9 @@ impl BackupLaws {
         let law = if self.cuts.deleted.is_empty() { Law::CutsRestoreTheirEnds } else { Law::NothingNeededExpires };
         holds(law, verified.damage.is_empty(), || format!("verify finds {:?}", verified.damage))?;
         let wanted = Wanted { moment: Moment::Latest, topics: Topics::All, groups: true, inexact: false };
-        let latest = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken("the latest cut", &error))?;
+        // A copy of the backup keeps the pins of rivals that the operator has removed from the source.
+        let latest = block_on(archive.choose_even_disputed(&wanted))
+            .map_err(|error| self.cuts.broken("the latest cut", &error))?;
         let (chosen, complete) = (latest.state.head().number, self.cuts.complete.last().copied().unwrap_or(0));
         holds(Law::CutsResume, chosen >= complete, || {
             format!("a restore takes cut {chosen}, and {complete} is complete")

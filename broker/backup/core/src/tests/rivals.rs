@@ -1,0 +1,104 @@
+//! No restore takes a cut by itself if two clusters have used the history.
+
+use archive::testing::block_on;
+use archive::{ArchiveError, Chosen, Moment, Rival, Topics, Wanted};
+
+use super::world::{INTERVAL_MS, Running, SMALL, World};
+use crate::limits::{RIVAL_WAIT_MS, RIVALS_LIST_MS};
+use crate::{DISPUTED, SUPERSEDED};
+
+fn choose(world: &World, moment: Moment) -> Result<Chosen, ArchiveError> {
+    block_on(world.archive.choose(&Wanted { moment, topics: Topics::All, groups: true, inexact: false }))
+}
+
+fn rivals(world: &World) -> Vec<Rival> {
+    block_on(world.archive.rivals()).unwrap()
+}
+
+/// An original with the cuts 1 and 2, and a clone with the records of cut 1 that has written the cuts 3 to 23 after `dc failover`.
+fn overtaken() -> (World, Running, World, Running) {
+    let mut original = World::new(1, SMALL);
+    original.produce(0, 40);
+    let mut running = original.appoint();
+    let mut clone = World { next_term_id: 200, ..original.clone() };
+    original.produce(0, 5);
+    original.round(&mut running);
+    clone.now = original.now;
+    clone.image.cluster.incarnation = 1_500_000_000;
+    (0..protocol::limits::RECOVERY_GAP).for_each(|_| clone.elect(0, false));
+    let mut of_clone = clone.appoint();
+    clone.run(&mut of_clone, 20 * INTERVAL_MS);
+    original.now = clone.now;
+    (original, running, clone, of_clone)
+}
+
+#[test]
+fn once_the_original_has_halted_no_restore_takes_the_cuts_of_its_clone_unless_it_names_them() {
+    for has_new_archivist in [false, true] {
+        let (mut original, mut running, mut clone, mut of_clone) = overtaken();
+        if has_new_archivist {
+            running = original.appoint();
+        }
+        original.run(&mut running, INTERVAL_MS + RIVAL_WAIT_MS);
+        let rival = Rival { last_own: 2, seen: clone.newest_cut() };
+        assert_eq!(rivals(&original), [rival]);
+        for moment in [Moment::Latest, Moment::Time(clone.now.wall)] {
+            let refusal = choose(&original, moment).unwrap_err();
+            assert!(matches!(&refusal, ArchiveError::Conflict(why) if why.contains(&rival.pin_name())), "{refusal}");
+        }
+        assert!(original.restored(Moment::Pin(rival.pin_name())) == original.records());
+        let warns = |warnings: Vec<String>| warnings.iter().any(|warning| warning.contains(&rival.pin_name()));
+        assert!(warns(choose(&original, Moment::Cut(rival.seen)).unwrap().warnings));
+        assert!(warns(block_on(original.archive.summary()).unwrap().warnings));
+
+        // The clone is told and goes on, as the side that a real failover has chosen must.
+        clone.run(&mut of_clone, RIVALS_LIST_MS + INTERVAL_MS);
+        assert!(clone.problems(&of_clone).contains(&DISPUTED.to_owned()));
+        assert!(clone.newest_cut() > rival.seen);
+        let mut next = original.appoint();
+        original.run(&mut next, RIVAL_WAIT_MS);
+        assert_eq!(rivals(&original), [rival], "one pin is enough");
+
+        block_on(clone.archive.unpin(&rival.pin_name())).unwrap();
+        clone.run(&mut of_clone, RIVALS_LIST_MS + INTERVAL_MS);
+        assert!(!clone.problems(&of_clone).contains(&DISPUTED.to_owned()));
+        assert!(clone.restored(Moment::Latest) == clone.records());
+    }
+}
+
+#[test]
+fn a_take_over_ends_the_dispute_for_its_own_cuts_but_not_for_those_in_between() {
+    let (mut original, _, clone, _) = overtaken();
+    original.now.mono += INTERVAL_MS;
+    original.now.wall = original.now.mono;
+    let mut running = original.begin_term(true);
+    original.run(&mut running, INTERVAL_MS);
+    assert_eq!(original.problems(&running), [SUPERSEDED]);
+    assert!(original.restored(Moment::Latest) == original.records());
+    assert!(matches!(choose(&original, Moment::Time(clone.now.wall)), Err(ArchiveError::Conflict(_))));
+}
+
+#[test]
+fn a_cluster_whose_logs_lack_records_keeps_the_cut_that_has_them() {
+    let mut world = World::new(1, SMALL);
+    world.produce(0, 40);
+    world.appoint();
+    let before = world.records();
+    world.log(0).epochs.truncate(30);
+    let mut running = world.appoint();
+    world.run(&mut running, RIVAL_WAIT_MS);
+    assert!(matches!(choose(&world, Moment::Latest), Err(ArchiveError::Conflict(_))));
+    assert!(world.restored(Moment::Pin("rival-0-1".to_owned())) == before);
+}
+
+#[test]
+fn an_archivist_without_a_lease_does_not_take_its_successor_for_a_rival() {
+    let mut world = World::new(1, SMALL);
+    let mut replaced = world.appoint();
+    world.appoint();
+    world.run_until(&mut replaced, INTERVAL_MS, |_| false);
+    assert!(world.halted(&replaced).contains("another cluster"));
+    world.now.has_lease = false;
+    world.run_until(&mut replaced, 3 * RIVAL_WAIT_MS, |_| false);
+    assert_eq!(rivals(&world), []);
+}
