@@ -389,7 +389,7 @@ impl Archivist {
                     format!("cut {cut} was written by another cluster, such as a clone of this one or its original");
                 return self.halt_for_rival(reason, &head, now);
             }
-            self.dispute(&head, now.mono);
+            self.take_over_from_rival(&head, now);
         }
         self.own_upto.get_or_insert(head.number + 1);
         self.status.loaded(&head, state.as_ref(), now);

@@ -65,8 +65,8 @@ pub const RECOVERY_QUIET_MS: Millis = 10_000;
 pub const RECOVERY_LOOKS_MAX: u32 = 3;
 /// A cut with records that a recovery has lost is reported for this long, ms: time to notice it before it expires.
 pub const SUPERSEDED_MS: Millis = 7 * 24 * 60 * 60 * 1_000;
-/// A halted archivist waits this long under its lease, ms, before it pins a cut as a rival, and between attempts. One that has only found
-/// a cut of its successor hears of that meanwhile, and ends.
+/// An archivist waits this long under its lease, ms, before it disputes another's cuts, and between attempts. One that has only found a
+/// cut of its successor hears of that meanwhile, or loses its lease.
 pub const RIVAL_WAIT_MS: Millis = 30_000;
 /// The archivist looks for the pins of rivals this often, ms. That takes two listings, and restores do not depend on it.
 pub const RIVALS_LIST_MS: Millis = 60_000;

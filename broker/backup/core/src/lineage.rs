@@ -25,6 +25,12 @@ impl Lineage {
         index.is_some_and(|index| self.index_of(self.term_id).is_none_or(|own| own < index))
     }
 
+    /// Whether the cut's author knew later metadata, so that it may be a successor of which this archivist has not heard yet.
+    pub(crate) fn is_ahead(&self, cut: &pb::Cut) -> bool {
+        let (incarnation, batch_no) = (self.image.cluster.incarnation, self.image.batch_no.0);
+        cut.author.is_some_and(|author| author.incarnation == incarnation && author.batch_no > batch_no)
+    }
+
     /// Whether another cluster has written the cut.
     pub(crate) fn is_foreign(&self, cut: &pb::Cut) -> bool {
         let Some(author) = cut.author.filter(|_| !self.is_of_successor(cut)) else { return false };

@@ -50,7 +50,13 @@ impl Archivist {
         self.dispute(head, now.mono + RIVAL_WAIT_MS);
     }
 
-    pub(super) fn dispute(&mut self, head: &pb::Cut, at: Millis) {
+    /// Takes over from the cluster that has written this cut. The next archivist cannot see that, so the pin waits only if it has to.
+    pub(super) fn take_over_from_rival(&mut self, head: &pb::Cut, now: Now) {
+        let wait_ms = if self.lineage().is_ahead(head) { RIVAL_WAIT_MS } else { 0 };
+        self.dispute(head, now.mono + wait_ms);
+    }
+
+    fn dispute(&mut self, head: &pb::Cut, at: Millis) {
         if head.number > 0 {
             self.rivals.unpinned = Some((Dispute { lineage: self.lineage(), head: head.clone() }, at));
         }

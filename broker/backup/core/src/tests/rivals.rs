@@ -102,3 +102,14 @@ fn an_archivist_without_a_lease_does_not_take_its_successor_for_a_rival() {
     world.run_until(&mut replaced, 3 * RIVAL_WAIT_MS, |_| false);
     assert_eq!(rivals(&world), []);
 }
+
+#[test]
+fn a_take_over_that_was_replaced_does_not_take_its_successor_for_a_rival() {
+    let mut world = World::new(1, SMALL);
+    let mut replaced = world.begin_term(true);
+    world.appoint();
+    world.run_until(&mut replaced, INTERVAL_MS, |_| false);
+    world.now.has_lease = false;
+    world.run_until(&mut replaced, 3 * RIVAL_WAIT_MS, |_| false);
+    assert_eq!(rivals(&world), []);
+}
