@@ -68,8 +68,9 @@ pub const SUPERSEDED_MS: Millis = 7 * 24 * 60 * 60 * 1_000;
 /// An archivist waits this long under its lease, ms, before it disputes another's cuts, and between attempts. One that has only found a
 /// cut of its successor hears of that meanwhile, or loses its lease.
 pub const RIVAL_WAIT_MS: Millis = 30_000;
-/// The archivist looks for the pins of rivals this often, ms. That takes two listings, and restores do not depend on it.
-pub const RIVALS_LIST_MS: Millis = 60_000;
+/// The archivist looks for the pins of rivals this often, ms. Its reviews list the pins too, but hours apart if the window is long.
+/// Restores do not depend on either.
+pub const RIVALS_LIST_MS: Millis = 10 * 60 * 1_000;
 
 /// New uploads are anchored in the metadata this often, ms. Each anchor takes a batch, and a new archivist has the later uploads read again.
 pub const ANCHOR_MS: Millis = 60_000;

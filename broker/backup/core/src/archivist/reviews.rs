@@ -402,6 +402,9 @@ impl Archivist {
         if let Reviewed::Counted { folder, names, .. } = &reviewed {
             self.compare_listing(*folder, names);
         }
+        if let Reviewed::Pins(names) = &reviewed {
+            self.rivals.listed_pins(names);
+        }
         let reviews = &mut self.work.checks.reviews[depth as usize];
         reviews.next_at = Some(next_at);
         match (cause, reviewed) {

@@ -34,6 +34,10 @@ impl Rivals {
         self.known = known;
     }
 
+    pub(super) fn listed_pins(&mut self, names: &[String]) {
+        self.known = names.iter().filter_map(|name| Rival::of_pin(name)).collect();
+    }
+
     pub(super) fn pinned(&mut self, known: Vec<Rival>) {
         (self.unpinned, self.failure, self.known) = (None, None, known);
     }
