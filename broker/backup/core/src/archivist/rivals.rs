@@ -18,6 +18,9 @@ use crate::limits::{RIVAL_WAIT_MS, RIVALS_LIST_MS};
 /// The kind of the problem that another cluster disputes the newest cuts.
 pub const DISPUTED: &str = "backup-disputed";
 
+/// No operator has asked for such a pin, so each problem says what it costs.
+const KEEPS: &str = ". Records of that cut that were erased since then stay in the store until the pin is removed";
+
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     /// What the store has yet to be told, and when.
@@ -108,17 +111,16 @@ impl Archivist {
         let rival = self.rivals.known.iter().max_by_key(|rival| (rival.disputes(&next), rival.seen))?;
         let unpin = format!("`seawall backup unpin` of {}", rival.pin_name());
         Some(if rival.disputes(&next) {
-            let message = format!("a restore has to name its cut, because {}", rival.account());
+            let message = format!("a restore has to name its cut, because {}{KEEPS}", rival.account());
             let cure = format!(
                 "run `seawall backup stop` in the cluster that should not write this backup. If that is the other one, {unpin} \
                  ends this; otherwise run `seawall backup start --store NAME --take-over` there"
             );
             problem(DISPUTED, false, message, &cure)
         } else {
-            let message = format!("cuts before the take-over may be another cluster's, because {}", rival.account());
-            let cure = format!(
-                "once the other cluster's cuts have expired, {unpin} lets that cut and its erased records expire too"
-            );
+            let message =
+                format!("cuts before the take-over may be another cluster's, because {}{KEEPS}", rival.account());
+            let cure = format!("once the other cluster's cuts have expired, {unpin} lets the pinned one expire too");
             problem(SUPERSEDED, false, message, &cure)
         })
     }

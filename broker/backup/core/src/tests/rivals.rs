@@ -53,7 +53,8 @@ fn once_the_original_has_halted_no_restore_takes_the_cuts_of_its_clone_unless_it
 
         // The clone is told and goes on, as the side that a real failover has chosen must.
         clone.run(&mut of_clone, RIVALS_LIST_MS + INTERVAL_MS);
-        assert!(clone.problems(&of_clone).contains(&DISPUTED.to_owned()));
+        let problems = of_clone.archivist.report(clone.now).problems;
+        assert!(problems.iter().any(|it| it.kind == DISPUTED && it.message.contains("erased")), "{problems:?}");
         assert!(clone.newest_cut() > rival.seen);
         let mut next = original.appoint();
         original.run(&mut next, RIVAL_WAIT_MS);
