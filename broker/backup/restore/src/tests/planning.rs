@@ -1,8 +1,8 @@
 //! What a plan refuses, how it fits topics to a cluster, and how it continues.
 
-use archive::Archive;
 use archive::store::StoreError;
 use archive::testing::{Fault, MemoryStore, Op, Scribe, TestHost, block_on, keys, partition};
+use archive::{Archive, Rival};
 use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
 use protocol::metadata::backup::Backup;
@@ -338,6 +338,28 @@ fn several_histories_are_listed_with_what_tells_them_apart() {
     other.cut(true);
     let error = world.refusal(&whole()).message;
     assert!(error.contains("1 topic(s) at 1970-01-01T00:00:02.000Z") && error.contains("0 topic(s) at"), "{error}");
+}
+
+#[test]
+fn a_disputed_history_is_not_passed_over_for_another_and_its_cuts_can_be_named() {
+    let world = backed_up(3);
+    let history = History { id: vec![8; 16].into(), ..History::default() };
+    let mut other = Scribe::new(true);
+    other.archive =
+        block_on(Archive::create(world.scribe.store.clone(), keys(1), TestHost::new(3), history, true)).unwrap();
+    other.create_topic(1, "orders", 2);
+    other.cut(true);
+    let name = Rival { last_own: 1, seen: 2 }.pin_name();
+    block_on(world.scribe.archive.pin(&Pin { name: name.clone(), cut: 1, lasts_ms: 0, hash: None })).unwrap();
+    for request in [whole(), topic("orders", "old")] {
+        let error = world.refusal(&request);
+        assert!(error.code == ErrorCode::WrongBackupState && error.message.contains(&name), "{error}");
+    }
+    let history = world.scribe.archive.id().to_string();
+    for (moment, is_disputed) in [(Moment::Cut(2), true), (Moment::Pin(name), false)] {
+        let request = RestoreBackupRequest { history: history.clone(), moment: Some(moment), ..whole() };
+        assert_eq!(warns(&world.plan(&request).unwrap().response(), "may be a clone's"), is_disputed);
+    }
 }
 
 #[test]
