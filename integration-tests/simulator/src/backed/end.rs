@@ -57,6 +57,7 @@ impl Simulation {
         })?;
         self.judge_backed_logs()?;
         for run in self.clusters().filter_map(Cluster::backed) {
+            run.laws.judge_disputes().map_err(|text| run.world.trace.locate(text))?;
             // No clone is left, so the operator ends all disputes.
             let of_rivals = run.objects_of_pins(|name| Rival::of_pin(name).is_some());
             run.refused_pins().iter().chain(&of_rivals).for_each(|object| run.bucket.objects.remove(object));
@@ -164,14 +165,9 @@ impl Backed {
         Ok(())
     }
 
-    /// A pin that has lost the race with an expiry stays until it is removed, and `verify` rightly misses its cut.
+    /// A pin of the operator that has lost the race with an expiry stays until it is removed, and `verify` rightly misses its cut.
     pub(super) fn refused_pins(&self) -> Vec<String> {
-        let has_witness =
-            |name: &str| self.objects_of_pins(|other| other == name).iter().any(|it| it.contains("/witnesses/"));
-        self.objects_of_pins(|name| match Rival::of_pin(name) {
-            Some(_) => !has_witness(name),
-            None => name.starts_with(PIN) && !self.laws.cuts.pins.contains_key(name),
-        })
+        self.objects_of_pins(|name| name.starts_with(PIN) && !self.laws.cuts.pins.contains_key(name))
     }
 
     /// The pins with such names, and their witnesses.

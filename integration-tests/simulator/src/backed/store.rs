@@ -284,6 +284,10 @@ impl Backed {
         if is_new && by.is_some() {
             self.bucket.has_unnamed = !is_cut;
         }
+        if let Some((_, pin)) = name.split_once("/pins/").filter(|_| is_new) {
+            let verdict = self.laws.pin_written(pin);
+            self.check(verdict);
+        }
         if !is_cut {
             return;
         }

@@ -40,6 +40,8 @@ pub(in crate::backed) struct Cuts {
     pub(in crate::backed) is_shared: bool,
     /// The cuts that it has written.
     pub(super) of_clone: BTreeSet<u64>,
+    /// This cluster has written the pin of a rival.
+    pub(super) has_disputed: bool,
     /// The cuts that may have been taken while the cluster was a mirror.
     pub(super) of_mirror: BTreeSet<u64>,
     /// All cuts up to this one were read.
@@ -467,9 +469,7 @@ impl BackupLaws {
         let law = if self.cuts.deleted.is_empty() { Law::CutsRestoreTheirEnds } else { Law::NothingNeededExpires };
         holds(law, verified.damage.is_empty(), || format!("verify finds {:?}", verified.damage))?;
         let wanted = Wanted { moment: Moment::Latest, topics: Topics::All, groups: true, inexact: false };
-        // A copy of the backup keeps the pins of rivals that the operator has removed from the source.
-        let latest = block_on(archive.choose_even_disputed(&wanted))
-            .map_err(|error| self.cuts.broken("the latest cut", &error))?;
+        let latest = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken("the latest cut", &error))?;
         let (chosen, complete) = (latest.state.head().number, self.cuts.complete.last().copied().unwrap_or(0));
         holds(Law::CutsResume, chosen >= complete, || {
             format!("a restore takes cut {chosen}, and {complete} is complete")

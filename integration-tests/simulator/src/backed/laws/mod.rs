@@ -9,6 +9,7 @@ mod exactness;
 mod history;
 mod logs;
 mod restores;
+mod rivals;
 mod rpo;
 mod settings;
 mod troubles;
