@@ -179,3 +179,12 @@ pub const AREA_OBSERVERS_MAX: usize = 8;
 /// Silence after which a broker leaves the source of its metadata feed, ms. An idle controller sends its position once a second. With
 /// the default timers, a broker has turned to another by the time that the brokers of a silent site are fenced.
 pub const FEED_SILENCE_MS: u64 = 1_400;
+
+/// A step of the wall clocks up to which they are believed, ms: far more than the error of NTP plus the delay of the metadata.
+pub const CLOCK_STEP_MS: u64 = 10_000;
+/// Time between two stored readings of the cluster's clock, ms. A restart can delay an expiry by as much, and an idle cluster writes
+/// that often.
+pub const CLOCK_READING_INTERVAL_MS: u64 = 600_000;
+/// Gaps in the cluster's time that are told apart. With these, a machine that is switched off every night for years keeps nothing for
+/// more than twice its time in operation.
+pub const CLOCK_GAPS_MAX: usize = 12;

@@ -118,8 +118,8 @@ pub const BROKERS: &[Metric] = &[
         "seawall_broker_retention_clock_unbelieved_ms",
         Kind::Gauge,
         &["shard"],
-        "How far the system clock is ahead of the time that retention uses. Retention does not follow a sudden jump \
-         of the clock, which could delete records early. Take the largest value of all shards.",
+        "How far the system clock is ahead of the time that the longest retention uses. Retention counts neither a \
+         sudden jump of the clock nor time in which the cluster was switched off. Take the largest value of all shards.",
     ),
     metric(
         "seawall_broker_produce_batches_total",

@@ -1,6 +1,7 @@
 //! The cluster as a whole: identity, incarnation, finalized version, counters.
 
 use super::record::{DataCentreLost, KnownPrefix};
+use super::time::ClockReading;
 use crate::ids::{BrokerEpoch, LeaderEpoch};
 use crate::locality::DataCentre;
 use uuid::Uuid;
@@ -43,6 +44,9 @@ pub struct ClusterImage {
     /// The recovered incarnations that this one descends from, oldest first. Recoveries below `metadata.version` 9 add none.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub ancestors: Vec<u64>,
+    /// The latest reading of the cluster's clock. Kept from `metadata.version` 9 on.
+    #[cfg_attr(feature = "testing", serde(skip))]
+    pub clock: Option<ClockReading>,
 }
 
 impl ClusterImage {

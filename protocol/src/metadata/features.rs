@@ -87,6 +87,7 @@ features! {
     9 TaggedExpiry "Topic ids for offsets with a client's own retention time";
     9 PurgedTopics "Remembering purged topics, so that a broker that was away deletes their logs";
     9 KnownPrefixes "Remembering the prefixes of producer ids that links may have brought";
+    9 ClockReadings "Remembering how much time has really passed, so that no leap of the clocks expires anything";
 }
 
 /// Lowest `metadata.version` that this build supports.

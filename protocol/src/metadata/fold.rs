@@ -75,6 +75,7 @@ impl MetadataImage {
             Fact::PartitionsWaiting(f) => self.fold_waiting(f, delta),
             Fact::ProducerPrefixChosen(f) => self.update_cluster(delta, |c| c.chosen_prefix = Some(f.prefix)),
             Fact::PrefixLearned(f) => self.update_cluster(delta, |c| c.known_prefixes.push(f.clone())),
+            Fact::ClockRead(f) => self.update_cluster(delta, |c| c.clock = Some(f.clone())),
             Fact::BackupSet(f) => self.fold_backup(f, delta),
             Fact::TermBegan(f) => self.fold_term(*f, delta),
             Fact::TenureBegan(f) => self.fold_tenure(*f, delta),

@@ -63,10 +63,7 @@ impl MetadataImage {
                 let restorable = self.topics.get(f.topic).is_some_and(Topic::is_restorable);
                 ensure(restorable, || format!("topic {} is not deleted, or was discarded", f.topic))
             }
-            Fact::TopicPurged(f) => {
-                let deleted = self.topics.get(f.topic).is_some_and(|t| !t.is_live());
-                ensure(deleted, || format!("topic {} is not deleted", f.topic))
-            }
+            Fact::TopicPurged(f) => self.check_purged(f.topic),
             Fact::ConfigSet(f) => self.check_config(f),
             Fact::ConfigUnset(f) => {
                 ensure(self.configs.get(f.resource, &f.key).is_some(), || format!("{} is not set", f.key))
@@ -89,12 +86,18 @@ impl MetadataImage {
             Fact::ConfigChosen(f) => self.check_chosen(f),
             Fact::ProducerPrefixChosen(f) => self.check_prefix(f.prefix),
             Fact::PrefixLearned(f) => self.cluster.check_learned(f),
+            Fact::ClockRead(f) => f.check(),
             Fact::BackupSet(f) => self.check_backup(f),
             Fact::TermBegan(f) => self.check_term(f),
             Fact::RestoreBegan(f) => self.check_restore(f),
             Fact::TopicRestoring(f) => self.check_restoring(f),
             Fact::RestoreEnded(f) => self.check_restore_end(f),
         }
+    }
+
+    fn check_purged(&self, topic: TopicId) -> Verdict {
+        let deleted = self.topics.get(topic).is_some_and(|t| !t.is_live());
+        ensure(deleted, || format!("topic {topic} is not deleted"))
     }
 
     fn check_topic(&self, f: &TopicCreated) -> Verdict {

@@ -41,6 +41,7 @@ pub mod recovery;
 pub mod snapshot;
 mod stored;
 pub mod survival;
+pub mod time;
 pub mod topics;
 
 #[cfg(test)]

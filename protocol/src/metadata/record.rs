@@ -10,6 +10,7 @@ use super::features::Feature;
 pub use super::features::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
 use super::links::{Link, Rewind};
 use super::survival::{Goal, Protection};
+use super::time::ClockReading;
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, LinkId, RestoreId, TopicId, TopicPartition};
 use crate::locality::{DataCentre, Locality};
 use access::Change;
@@ -115,6 +116,8 @@ pub enum Fact {
     EpochsShown(EpochsShown),
     /// The peer of a link, or a restored backup, has named a prefix of producer ids.
     PrefixLearned(KnownPrefix),
+    /// The wall clocks have leapt, or some time has passed since they were last read.
+    ClockRead(ClockReading),
 }
 
 impl Fact {

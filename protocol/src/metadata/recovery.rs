@@ -54,7 +54,9 @@ impl ClusterImage {
     /// Notes when this incarnation began, unless it is known to have lost nothing.
     pub fn date_recovery(&mut self, at_ms: u64) {
         if self.allows(Feature::TransactionOutcomes) && self.lossless_since.is_none() {
-            self.lossy_at_ms = Some(at_ms);
+            // The clock of the one controller that recovers may be behind.
+            let read_ms = self.clock.as_ref().map_or(0, |reading| reading.at_ms.unsigned_abs());
+            self.lossy_at_ms = Some(at_ms.max(read_ms));
         }
     }
 

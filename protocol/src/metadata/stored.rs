@@ -139,7 +139,7 @@ macro_rules! stored_as_they_are {
     )+};
 }
 
-stored_as_they_are!(bool, u8, u16, u32, u64, f64, NonZeroU32, String, Uuid, IpAddr);
+stored_as_they_are!(bool, u8, u16, u32, u64, i64, f64, NonZeroU32, String, Uuid, IpAddr);
 
 /// Ids and counters, which are stored as the value that they wrap.
 macro_rules! stored_ids {

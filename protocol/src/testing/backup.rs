@@ -1,4 +1,4 @@
-//! Random facts about a backup and restores.
+//! Random facts about a backup and restores, and the marks that an active controller leaves.
 
 use super::FactGen;
 use crate::ids::{HistoryId, LeaderEpoch, RestoreId, TopicId};
@@ -7,6 +7,7 @@ use crate::metadata::backup::{Anchor, Backup, Restore, Tenure, Term};
 use crate::metadata::brokers::Broker;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::record::{Fact, RestoreEnded, RestoredLog, TopicRestoring};
+use crate::metadata::time::{ClockReading, Gap};
 
 impl FactGen {
     pub(super) fn backup(&mut self, image: &MetadataImage) -> Option<Fact> {
@@ -19,7 +20,10 @@ impl FactGen {
             }
             1 if self.rng.one_in(3) => {
                 let (id, after) = (self.rng.bits(), image.batch_no);
-                Some(if id.is_multiple_of(2) {
+                Some(if id.is_multiple_of(3) {
+                    let at_ms = (id >> 20).cast_signed();
+                    Fact::ClockRead(ClockReading { at_ms, gaps: vec![Gap { from_ms: at_ms / 4, to_ms: at_ms / 2 }] })
+                } else if id.is_multiple_of(2) {
                     Fact::TenureBegan(Tenure { id, after })
                 } else {
                     Fact::BackupAnchored(Anchor { id, after })

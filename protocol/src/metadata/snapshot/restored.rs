@@ -18,6 +18,7 @@ use super::super::record::{
     ListenersAnnounced, METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionReplicationChanged, ProducerPrefixChosen,
     TopicFollowsGoal, TopicLinked, UncleanElection,
 };
+use super::super::time::ClockReading;
 use super::super::topics::{Partition, Topic, number};
 use crate::ids::{BatchNo, LeaderEpoch, TopicId, TopicPartition};
 use crate::limits::SNAPSHOT_PARTITIONS_PER_FACT;
@@ -95,6 +96,8 @@ pub enum Restored {
     KnownPrefixRestored(KnownPrefix),
     /// Only written for a cluster that has a life.
     LifeRestored(LifeRestored),
+    /// The latest reading of the cluster's clock.
+    ClockRestored(ClockReading),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -224,8 +227,10 @@ fn of_cluster(cluster: &ClusterImage) -> impl Iterator<Item = Restored> {
     let ancestors = AncestorsRestored { incarnations: cluster.ancestors.clone() };
     let ancestors = (!cluster.ancestors.is_empty()).then_some(Restored::AncestorsRestored(ancestors));
     let life = (cluster.life > 0).then_some(Restored::LifeRestored(LifeRestored { life: cluster.life }));
+    let clock = cluster.clock.clone().map(Restored::ClockRestored);
     let cluster = ClusterImage {
         life: 0,
+        clock: None,
         former_voters: 0,
         lost_dcs: Vec::new(),
         lossless_since: None,
@@ -242,6 +247,7 @@ fn of_cluster(cluster: &ClusterImage) -> impl Iterator<Item = Restored> {
         .chain(lossy)
         .chain(ancestors)
         .chain(life)
+        .chain(clock)
 }
 
 fn of_deleted_topics(image: &MetadataImage) -> impl Iterator<Item = Restored> {
@@ -318,6 +324,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
         Restored::LosslessRestored(f) => restore_lossless(&mut image.cluster, f.since),
         Restored::LossyRestored(f) => restore_lossy(&mut image.cluster, f.at_ms),
         Restored::LifeRestored(f) => restore_life(&mut image.cluster, f.life),
+        Restored::ClockRestored(f) => restore_clock(&mut image.cluster, f),
         Restored::AncestorsRestored(f) => restore_ancestors(&mut image.cluster, f.incarnations),
         Restored::FollowsGoalRestored(f) => restore_follows_goal(image, f),
         Restored::ConfigRestored(f) => restore_config(image, &f),
@@ -429,6 +436,11 @@ fn restore_lossy(cluster: &mut ClusterImage, at_ms: u64) -> Verdict {
     ensure(cluster.is_formed() && cluster.lossy_at_ms.is_none(), || format!("a recovery at {at_ms} ms"))?;
     cluster.lossy_at_ms = Some(at_ms);
     Ok(())
+}
+
+fn restore_clock(cluster: &mut ClusterImage, reading: ClockReading) -> Verdict {
+    reading.check()?;
+    ensure(cluster.clock.replace(reading).is_none(), || "a second reading of the clock".to_owned())
 }
 
 fn restore_life(cluster: &mut ClusterImage, life: u64) -> Verdict {

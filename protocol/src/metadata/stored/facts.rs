@@ -8,8 +8,8 @@ use super::links::{
     PartitionsWaitingV1, ProducerPrefixChosenV1, RestoreMirroredV1, TopicLinkedV1,
 };
 use super::shared::{
-    BrokerRefV1, ConfigResourceV1, ConfigSetV1, DataCentreLostV1, DataCentreV1, EndpointV1, EventV1, GoalV1,
-    GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1, PartitionReplicationChangedV1, ProtectionV1,
+    BrokerRefV1, ClockReadingV1, ConfigResourceV1, ConfigSetV1, DataCentreLostV1, DataCentreV1, EndpointV1, EventV1,
+    GoalV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1, PartitionReplicationChangedV1, ProtectionV1,
     RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1, UncleanElectionV2,
 };
 use super::{Stores, stored_enums, stored_structs};
@@ -69,6 +69,7 @@ kinds! { pub Fact, values need feature_of_value;
     43 RestoreMirrored [1: RestoreMirroredV1, MirroredRestores];
     44 EpochsShown [1: EpochsShownV1, DistinctEpochs];
     45 PrefixLearned [1: KnownPrefixV1, KnownPrefixes];
+    46 ClockRead [1: ClockReadingV1, ClockReadings];
 }
 
 fn feature_of_value(fact: &Fact) -> Option<Feature> {

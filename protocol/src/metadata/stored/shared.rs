@@ -9,9 +9,14 @@ use crate::metadata::record::{
     NamedListener, PartitionReplicationChanged, RecoveryState, TopicFollowsGoal, UncleanElection,
 };
 use crate::metadata::survival::{Degraded, Goal, Protection};
+use crate::metadata::time::{ClockReading, Gap};
 use uuid::Uuid;
 
 stored_structs! {
+    struct ClockReadingV1 for ClockReading { at_ms: i64, gaps: Vec<GapV1> }
+
+    struct GapV1 for Gap { from_ms: i64, to_ms: i64 }
+
     struct EventV1 for Event {
         kind: String,
         slot: u16,

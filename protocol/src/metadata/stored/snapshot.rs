@@ -10,8 +10,8 @@ use super::links::{
     ProducerPrefixChosenV1, TopicLinkedV1,
 };
 use super::shared::{
-    ConfigSetV1, DataCentreLostV1, EndpointV1, EventV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
-    PartitionReplicationChangedV1, ProtectionV1, RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
+    ClockReadingV1, ConfigSetV1, DataCentreLostV1, EndpointV1, EventV1, GroupConfigChangedV1, ListenersAnnouncedV1,
+    LocalityV1, PartitionReplicationChangedV1, ProtectionV1, RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
     UncleanElectionV2,
 };
 use super::{Stores, stored_enums, stored_structs};
@@ -69,6 +69,7 @@ kinds! { pub Restored, values need feature_of_value;
     1034 PurgeRestored [1: PurgedTopicV1, PurgedTopics];
     1035 KnownPrefixRestored [1: KnownPrefixV1, KnownPrefixes];
     1036 LifeRestored [1: LifeRestoredV1, Tenures];
+    1037 ClockRestored [1: ClockReadingV1, ClockReadings];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -88,7 +89,7 @@ stored_structs! {
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 
     /// `RecoveryRestored` stores the number of former voters, `LossRestored` the lost data centres, `PrefixRestored` the prefix, and
-    /// `LosslessRestored`, `LossyRestored`, `KnownPrefixRestored`, `LifeRestored` and `AncestorsRestored` the rest.
+    /// `LosslessRestored`, `LossyRestored`, `KnownPrefixRestored`, `LifeRestored`, `ClockRestored` and `AncestorsRestored` the rest.
     struct ClusterV1 for ClusterImage {
         cluster_id: Uuid,
         incarnation: u64,
@@ -96,7 +97,7 @@ stored_structs! {
         last_broker_epoch: u64,
     } without {
         former_voters: 0, lost_dcs: Vec::new(), lossless_since: None, lossy_at_ms: None, chosen_prefix: None,
-        known_prefixes: Vec::new(), ancestors: Vec::new(), life: 0
+        known_prefixes: Vec::new(), ancestors: Vec::new(), life: 0, clock: None
     }
 
     struct RecoveryRestoredV1 for RecoveryRestored { former_voters: u16 }

@@ -14,6 +14,7 @@ use crate::metadata::purged_topics::PurgedTopic;
 use crate::metadata::record::*;
 use crate::metadata::snapshot::*;
 use crate::metadata::survival::{Degraded, Goal, Protection};
+use crate::metadata::time::{ClockReading, Gap};
 use crate::metadata::topics::{Partition, Topic, TopicState};
 use access::scram::{Credential, ScramMechanism};
 use access::{Acl, Change, Effect, Host, Operation, Pattern, PatternType, Principal, ResourceType};
@@ -143,7 +144,7 @@ fn facts() -> Vec<Fact> {
     .chain(backup::facts())
     .chain([Fact::EventRecorded(event()), Fact::ConfigChosen(links::chosen()), Fact::TenureBegan(backup::TENURE)])
     .chain([Fact::BackupAnchored(backup::ANCHOR), Fact::RestoreMirrored(links::mirrored_restore()), links::shown()])
-    .chain([Fact::PrefixLearned(links::known_prefix())])
+    .chain([Fact::PrefixLearned(links::known_prefix()), Fact::ClockRead(clock_reading())])
     .collect()
 }
 
@@ -291,7 +292,12 @@ fn restored() -> Vec<Restored> {
     .chain([Restored::LossyRestored(LossyRestored { at_ms: 300 })])
     .chain([Restored::PurgeRestored(PurgedTopic { topic: topic(), created_ms: 300, elections: 7 })])
     .chain([Restored::KnownPrefixRestored(links::known_prefix()), Restored::LifeRestored(LifeRestored { life: 300 })])
+    .chain([Restored::ClockRestored(clock_reading())])
     .collect()
+}
+
+fn clock_reading() -> ClockReading {
+    ClockReading { at_ms: 70_000, gaps: vec![Gap { from_ms: 7, to_ms: 300 }] }
 }
 
 fn former_readers() -> FormerReaders {
@@ -393,7 +399,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_036, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_037, .. })), "{error:?}");
 }
 
 #[test]
