@@ -10,6 +10,7 @@ pub use handle::{DeciderHandle, Outcome};
 
 use crate::clock;
 use crate::decide::batch::{Plan, fits_on_full_disk, run_batch, run_on_full_disk};
+use crate::decide::clock_readings;
 use crate::decide::command::Command;
 use crate::decide::events::{self, Recorder, Round};
 use crate::decide::limits::COMMANDS_MAX;
@@ -271,6 +272,7 @@ impl Decider {
         recorder.record(&round, &plan.facts);
         if !is_disk_full {
             recorder.append_to(&round, &mut plan.facts);
+            clock_readings::append_to(&round, &mut plan.facts);
         }
         (plan, recorder)
     }

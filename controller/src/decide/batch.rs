@@ -32,6 +32,7 @@ pub struct Plan {
 /// Decides as many commands as fit, then adds background work. The order matters if the quorum was slow: a broker's
 /// queued request is handled before the background work can fence that broker.
 pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, commands: &[Command]) -> Plan {
+    sessions.clocks.follow(committed, now);
     let mut draft = Draft::new(committed.clone());
     let mut replies = Vec::new();
     let (mut used, mut effort) = (0, Effort::default());
@@ -70,6 +71,7 @@ pub fn run_on_full_disk(
     commands: &[Command],
     full: &ApiError,
 ) -> Plan {
+    sessions.clocks.follow(committed, now);
     let mut draft = Draft::new(committed.clone());
     let (mut replies, mut effort) = (Vec::new(), Effort::default());
     for command in commands.iter().take(COMMANDS_MAX) {

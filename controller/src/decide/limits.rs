@@ -283,6 +283,12 @@ pub const HEALTH_NAMED_MAX: usize = 5;
 pub const HEALTH_TOPICS_NAMED_MAX: usize = 20;
 /// Largest tolerated difference between wall clocks: far more than the error of NTP plus the delay of a report.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 10_000;
+/// Time for which a node's clock helps to tell a leap of all clocks, ms. That of a silent node would deny the leap for good.
+pub const CLOCK_HEARD_MS_MAX: Millis = 60_000;
+/// Health notes a gap in the cluster's time from this length on, ms: more than restarts and changes of the controller leave.
+pub const GAP_NOTED_MS_MIN: i64 = 3_600_000;
+/// How long it does so, ms.
+pub const GAP_SHOWN_MS: i64 = 86_400_000;
 /// A disk counts as almost full if less than this is free, in percent. The balancer begins to relieve a disk well before.
 pub const DISK_LOW_PERCENT: u64 = 10;
 /// A disk counts as filling if it will be full within this time: enough to enlarge it, or to move partitions away.

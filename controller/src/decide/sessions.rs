@@ -17,7 +17,7 @@ pub use reports::Loads;
 
 use super::command::{Heartbeat, HeartbeatAnswer, Now, ReportedEnd};
 use super::leaders::unconfirmed::Unconfirmed;
-use super::limits::{BROKERS_MAX, FAR_BEHIND_SESSIONS, PREFERRED_HOLD_MS};
+use super::limits::{BROKERS_MAX, FAR_BEHIND_SESSIONS, PREFERRED_HOLD_MS, UNCLEAN_SHOWN_MS};
 use super::lookup;
 use super::membership::standing::Watch;
 use super::progress::ScanProgress;
@@ -306,9 +306,9 @@ impl Sessions {
         self.clocks.event_date(now, now.wall)
     }
 
-    /// The time by which such dates age. One clock that is ahead does not advance it.
+    /// The time by which the notes about elections end. Neither one clock that is ahead nor a leap of all advances it.
     pub(crate) fn time_reached(&self, now: Now) -> Millis {
-        self.clocks.time_passed(now).unwrap_or(now.wall)
+        self.clocks.time_for(UNCLEAN_SHOWN_MS, self.clocks.time_passed(now).unwrap_or(now.wall))
     }
 
     /// Records another node's wall clock, in ms since 1970. 0 means that it was not reported.

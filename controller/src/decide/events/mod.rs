@@ -38,6 +38,14 @@ pub(crate) struct Round<'a> {
 }
 
 impl Round<'_> {
+    /// Whether a batch may consist of nothing but events or a reading of the clock. No command waits for such a write. A controller that
+    /// may have started from an old disk must not fork the history for it, and only brokers can tell it that it has.
+    pub(super) fn may_write_alone(&self) -> bool {
+        matches!(self.commands[..], [Command::Tick])
+            && self.sessions.has_all_changes(self.now.mono)
+            && self.image.brokers.iter().any(|broker| !broker.is_fenced())
+    }
+
     fn admin_commands(&self) -> impl Iterator<Item = &AdminCommand> {
         self.commands.iter().filter_map(|command| match command {
             Command::Execute(request) => Some(&request.command),

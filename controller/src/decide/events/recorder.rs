@@ -1,7 +1,6 @@
 //! Makes a bounded number of events of the active controller's decisions, and keeps track of which are yet to be written and logged.
 
 use super::{DC_FAILOVER, Decisions, QUORUM_RECOVERED, Round, facts};
-use crate::decide::command::Command;
 use crate::decide::limits::{
     BATCH_EVENT_BYTES_MAX, EVENT_PAUSE_MS, EVENT_SUBJECTS_MAX, EVENT_WINDOW_MS, EVENTS_PER_KIND, EVENTS_PER_WINDOW,
 };
@@ -89,7 +88,7 @@ impl Recorder {
 
     /// Appends events that wait to be written to the facts of a batch.
     pub(crate) fn append_to(&mut self, round: &Round<'_>, facts: &mut Vec<Fact>) {
-        if !round.image.cluster.allows(Feature::Events) || (facts.is_empty() && !may_write_alone(round)) {
+        if !round.image.cluster.allows(Feature::Events) || (facts.is_empty() && !round.may_write_alone()) {
             return;
         }
         if facts.is_empty() && !self.unwritten.is_empty() {
@@ -116,14 +115,6 @@ impl Recorder {
     pub(crate) fn take_totals(&mut self, now_ms: Millis) -> Vec<Event> {
         self.grown.extract_if(.., |_, event| !is_recent(event, now_ms)).map(|(_, event)| event).collect()
     }
-}
-
-/// Whether a batch may consist of nothing but events. No command waits for such a write. A controller that may have started from an old
-/// disk must not fork the history for it, and only brokers can tell it that it has.
-fn may_write_alone(round: &Round<'_>) -> bool {
-    matches!(round.commands[..], [Command::Tick])
-        && round.sessions.has_all_changes(round.now.mono)
-        && round.image.brokers.iter().any(|broker| !broker.is_fenced())
 }
 
 /// The clock may have been set back, or be behind that of the previous controller.

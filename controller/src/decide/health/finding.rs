@@ -109,6 +109,7 @@ kinds! {
     LastWriteLost = "last-write-lost", Note;
     CompactedValuesLost = "compacted-values-lost", Note;
     TransactionsInDoubt = "transactions-in-doubt", Note;
+    TimeSkipped = "time-skipped", Note;
     BrokerPaused = "broker-paused", Note;
     BrokerDraining = "broker-draining", Note;
     GoalOverridden = "goal-overridden", Note;

@@ -23,6 +23,7 @@ mod partitions;
 mod reports;
 mod site_lag;
 mod sites;
+mod skipped_time;
 mod summary;
 mod unclean;
 mod unwell;
@@ -52,6 +53,7 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     nodes::findings(image, reports, &mut found);
     found.extend(unclean::finding(image, reports.wall_ms));
     found.extend(unclean::unconfirmed(image, reports.wall_ms));
+    found.extend(image.cluster.clock.as_ref().and_then(skipped_time::finding));
     addresses::findings(image, reports, &mut found);
     links::findings(image.links.iter(), &reports.links, now, &mut found);
     backup::findings(image, &reports.backup, now, &mut found);

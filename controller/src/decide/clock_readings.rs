@@ -1,0 +1,65 @@
+//! Stores the cluster's clock now and then, and at once after a leap, so that a node that restarts knows which time has really passed.
+//!
+//! No decision waits for that write: a node notices by itself that the wall time has run away from the last reading.
+
+use super::events::Round;
+use super::tenures::missing_mark;
+use protocol::metadata::features::Feature;
+use protocol::metadata::record::Fact;
+
+/// Appends a reading to the facts of a batch, if one is due. It fits into the room that every batch leaves free.
+pub(crate) fn append_to(round: &Round<'_>, facts: &mut Vec<Fact>) {
+    if !round.image.cluster.allows(Feature::ClockReadings) || (facts.is_empty() && !round.may_write_alone()) {
+        return;
+    }
+    let Some(reading) = round.sessions.clocks.reading_due(round.now) else { return };
+    if facts.is_empty() {
+        facts.extend(missing_mark(round.image, round.sessions, round.now));
+    }
+    facts.push(Fact::ClockRead(reading));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decide::batch::run_batch;
+    use crate::decide::command::{Command, Now};
+    use crate::decide::sessions::{ClockOwner, Sessions};
+    use crate::decide::tests::world::{World, b, timers};
+    use protocol::ids::Millis;
+
+    const DAY_MS: Millis = 86_400_000;
+
+    /// A round without commands, while all clocks are ahead by so much. Returns whether it has stored a reading.
+    fn tick(world: &mut World, ahead_ms: Millis) -> bool {
+        let now = Now { wall: world.now().wall + ahead_ms, ..world.now() };
+        world.sessions.on_clock(ClockOwner::Broker(b(1)), now.wall, now.mono);
+        let tick = [Command::Tick];
+        let mut facts = run_batch(&world.image, &mut world.sessions, now, &tick).facts;
+        let round = Round { image: &world.image, sessions: &world.sessions, now, commands: tick.iter().collect() };
+        append_to(&round, &mut facts);
+        let has_read = facts.iter().any(|fact| matches!(fact, Fact::ClockRead(_)));
+        if !facts.is_empty() {
+            world.apply(facts);
+        }
+        world.sessions.batch_finished(true);
+        has_read
+    }
+
+    #[test]
+    fn a_deleted_topic_outlasts_a_leap_of_all_clocks_during_a_restart() {
+        let mut world = World::of(1);
+        let at = world.topic("t", 1, 1, &[]);
+        world.delete("t");
+        world.pass(timers().session_timeout_ms, &[1]);
+        assert_eq!([tick(&mut world, 0), tick(&mut world, 0)], [true, false]);
+        world.sessions = Sessions::new(timers());
+        world.sessions.takeover(&world.image, world.mono);
+        for (passed_ms, is_kept) in [(timers().session_timeout_ms, true), (DAY_MS / 2, true), (DAY_MS, false)] {
+            world.mono += passed_ms;
+            tick(&mut world, 30 * DAY_MS);
+            assert!(!tick(&mut world, 30 * DAY_MS), "one reading is enough");
+            assert_eq!(world.image.topics.get(at.topic).is_some(), is_kept, "after {passed_ms} ms more");
+        }
+    }
+}
