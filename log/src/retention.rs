@@ -1,7 +1,6 @@
 //! Decides which segments retention deletes, and from which time the age of a record is measured.
 //!
-//! Retention deletes only whole segments from the start of the log, and nothing at or above the high watermark. A wall
-//! clock that jumps forward does not age records faster than real time.
+//! Retention deletes only whole segments from the start of the log, and nothing at or above the high watermark.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use crate::limits::{CLOCK_SET_SINCE_MS, LEAST_STAY_MS, LEAST_STAY_SHARE};
@@ -92,64 +91,12 @@ pub fn new_start(segments: &[SegmentMeta], limits: &RetentionLimits, now_ms: i64
     start
 }
 
-/// The wall clock as retention sees it. Deleted records do not come back when a clock is corrected, so this clock
-/// follows the wall clock backwards at once, but moves forward only by the time elapsed on the boot-time clock, plus
-/// 10% to allow for slewing. It cannot detect a wall clock that was wrong from the start.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RetentionClock {
-    boot_ms: u64,
-    believed_ms: i64,
-}
-
-impl RetentionClock {
-    /// Begins with the current time of both clocks: ms since boot, and ms since 1970.
-    pub fn new(boot_ms: u64, wall_ms: i64) -> Self {
-        Self { boot_ms, believed_ms: wall_ms }
-    }
-
-    /// The time for [`new_start`], given the current time of both clocks.
-    pub fn now_ms(&mut self, boot_ms: u64, wall_ms: i64) -> i64 {
-        let passed = boot_ms.saturating_sub(self.boot_ms);
-        let room = i64::try_from(passed.saturating_add(passed / 10)).unwrap_or(i64::MAX);
-        let furthest = self.believed_ms.saturating_add(room);
-        self.boot_ms = self.boot_ms.max(boot_ms);
-        // `believed_ms` never moves backwards, so a wall clock that is set back and then restored is trusted again at
-        // once.
-        self.believed_ms = wall_ms.clamp(self.believed_ms, furthest);
-        self.believed_ms.min(wall_ms)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
 
     const DAY_MS: i64 = 86_400_000;
-
-    #[test]
-    fn a_wall_clock_that_jumps_ahead_deletes_no_young_segment() {
-        let begin = 20_000 * DAY_MS;
-        let mut clock = RetentionClock::new(0, begin);
-        let week = RetentionLimits { max_age_ms: Some(7 * DAY_MS as u64), max_bytes: None };
-        let segment = |day: i64| {
-            let (base, max_timestamp) = (day as u64 * 10, begin - (10 - day) * DAY_MS);
-            let (began, newest, compacted, finalized) = (None, Some(max_timestamp), base, day < 9);
-            SegmentMeta { base, next: base + 10, bytes: 1, max_timestamp, began, newest, compacted, finalized }
-        };
-        let segments: Vec<_> = (0..10).map(segment).collect();
-        let mut start = |passed: i64, leap: i64| {
-            let now = clock.now_ms(passed as u64, begin + passed + leap);
-            new_start(&segments, &week, now, 100)
-        };
-        let minute = 60_000;
-        assert_eq!(start(minute, 0), Some(40), "the segments of days 0 to 3 are older than a week");
-        assert_eq!(start(2 * minute, 400 * DAY_MS), Some(40), "a leap makes no other one old");
-        assert_eq!(start(2 * minute + DAY_MS, 400 * DAY_MS), Some(50), "a day later one more is");
-        assert_eq!(start(3 * minute + DAY_MS, 0), Some(50), "and the clock is right again");
-        assert_eq!(start(4 * minute + DAY_MS, -400 * DAY_MS), None, "nothing is old by a clock that went back");
-        assert_eq!(start(5 * minute + DAY_MS, 0), Some(50), "nor is more when that one is right again");
-    }
 
     #[test]
     fn a_record_counts_from_its_timestamp_or_if_that_cannot_be_right_from_its_arrival() {
@@ -188,34 +135,6 @@ mod tests {
             prop_assert!(from <= now);
             let stays = (retention / LEAST_STAY_SHARE).min(LEAST_STAY_MS) as i64;
             prop_assert!(!is_older(from, now.saturating_add(stays), retention));
-        }
-
-        #[test]
-        fn retention_time_is_never_ahead_of_the_wall_clock_or_of_the_time_passed(
-            looks in proptest::collection::vec((0u64..100_000, -2_000_000i64..2_000_000), 1..50),
-        ) {
-            let (begin, mut boot) = (1_000_000_000, 0);
-            let mut clock = RetentionClock::new(0, begin);
-            for (passed, off) in looks {
-                boot += passed;
-                let wall = begin + boot as i64 + off;
-                let now = clock.now_ms(boot, wall);
-                prop_assert!(now <= wall);
-                prop_assert!(now <= begin + (boot + boot / 10) as i64);
-            }
-        }
-
-        #[test]
-        fn retention_time_follows_a_slewed_clock(
-            looks in proptest::collection::vec((1_000u64..100_000, -100i64..=100), 1..50),
-        ) {
-            let (begin, mut boot, mut wall) = (1_000_000_000, 0, 1_000_000_000);
-            let mut clock = RetentionClock::new(0, begin);
-            for (passed, off) in looks {
-                boot += passed;
-                wall += passed as i64 + off;
-                prop_assert_eq!(clock.now_ms(boot, wall), wall);
-            }
         }
     }
 

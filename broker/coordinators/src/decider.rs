@@ -312,7 +312,7 @@ impl Decider for transactions::Coordinator {
 }
 
 fn time(now: Now) -> transactions::Now {
-    transactions::Now { mono: now.mono, wall: now.wall, earliest: now.earliest, latest: now.latest }
+    transactions::Now { mono: now.mono, wall: now.wall, earliest: now.earliest, latest: now.latest, gaps: now.gaps }
 }
 
 fn of_transactions(effects: Vec<transactions::Effect>) -> Vec<Decision<transactions::Coordinator>> {

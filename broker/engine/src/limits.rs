@@ -209,8 +209,7 @@ pub const REMOVAL_PAUSE_MS_MAX: u64 = 1_000;
 pub const PURGE_TURN_MS: u64 = 10;
 /// The pause between two such turns, ms. It is short because a crash leaves the logs that still wait as strays.
 pub const PURGE_PAUSE_MS: u64 = 5;
-/// How far the wall clock may be ahead of the retention clock before a warning is logged, ms. The retention clock
-/// catches up with smaller jumps within minutes.
+/// How far this broker's wall clock may be ahead of the controllers' before retention logs a warning, ms: well beyond the tolerance.
 pub const RETENTION_UNBELIEVED_WARN_MS: i64 = 60_000;
 /// Batches of checkpoints that wait to be written at most: one per shard, and some more. Others are dropped.
 pub const CHECKPOINT_QUEUE: usize = 256;
@@ -242,6 +241,8 @@ pub const EXTRACT_STEP_BYTES: usize = 1024 * 1024;
 pub const EXTRACT_STEP_PARTITIONS: usize = 256;
 /// Days for which health mentions a truncated tail, after the day (UTC) on which it was truncated.
 pub const RECENT_TAIL_DAYS: u64 = 1;
+/// The same, counted from the beginning of its day, ms.
+pub const TAIL_NOTED_MS: Millis = (RECENT_TAIL_DAYS + 1) * 86_400_000;
 /// Least time for which health mentions such a tail or lost values, by the monotonic clock, ms: their day may come from a wrong clock.
 pub(crate) const LOSS_NOTED_MS: Millis = 86_400_000;
 

@@ -345,7 +345,7 @@ impl Group {
         // If the transaction aborts, its consumer goes back to the committed offsets.
         let pending = self.pending.values().flat_map(BTreeMap::values);
         in_use.extend(pending.filter_map(|value| Some(step.topics.by_id(value.topic_id)?.name.to_owned())));
-        let (now, retention_ms) = (step.now.earliest, step.settings.offsets_retention_ms);
+        let (now, retention_ms) = (step.now, step.settings.offsets_retention_ms);
         let mut seen = 1;
         let mut expired = Vec::new();
         for (topic, offsets) in self.offsets.iter().filter(|(topic, _)| !in_use.contains(*topic)) {
@@ -353,8 +353,8 @@ impl Group {
             // A consumer that is no member may commit only the partitions that have had records.
             let used_at = offsets.values().map(|value| value.commit_timestamp).fold(settled, i64::max);
             let old = offsets.iter().filter(|(_, value)| match value.expire_timestamp {
-                -1 => now.saturating_sub(used_at) >= retention_ms,
-                expires_at => now >= expires_at,
+                -1 => now.age(used_at) >= retention_ms,
+                expires_at => now.age(value.commit_timestamp) >= expires_at.saturating_sub(value.commit_timestamp),
             });
             expired.extend(old.map(|(partition, _)| (topic.clone(), *partition)));
         }
@@ -371,7 +371,7 @@ impl Group {
             && self.offsets.is_empty()
             && self.deleted_topic_offsets.is_empty()
             && self.pending.is_empty()
-            && empty_since.is_some_and(|since| now.saturating_sub(since) >= interval_ms)
+            && empty_since.is_some_and(|since| now.age(since) >= interval_ms)
         {
             self.delete_members(step);
         }

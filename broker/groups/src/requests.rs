@@ -6,6 +6,7 @@ use crate::topics::Viewer;
 use kafka::error::KafkaError;
 use kafka::messages::*;
 pub use kafka::records::Record;
+use protocol::metadata::time::Gaps;
 use uuid::Uuid;
 
 /// The time of a step.
@@ -20,12 +21,19 @@ pub struct Now {
     /// The latest that it may be. Commits and changes of members are dated by this time, which stays meaningful after a
     /// coordinator failover.
     pub latest: i64,
+    /// Wall time that nobody has seen pass. It adds to no age.
+    pub gaps: Gaps,
 }
 
 impl Now {
     /// A time on which all clocks agree.
     pub const fn exactly(mono: u64, wall: i64) -> Self {
-        Self { mono, wall, earliest: wall, latest: wall }
+        Self { mono, wall, earliest: wall, latest: wall, gaps: Gaps::NONE }
+    }
+
+    /// The time that has certainly passed since this date.
+    pub(crate) fn age(&self, date: i64) -> i64 {
+        self.gaps.age(date, self.earliest)
     }
 }
 

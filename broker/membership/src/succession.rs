@@ -22,6 +22,7 @@ use crate::doubts::Doubts;
 use crate::limits::{
     ANNOUNCEMENT_STORE_MS, CHECKS_PER_TAIL_COUNT, CONTROLLERS_MAX, SET_ASIDE_CHECK_MS, SET_ASIDE_EXAMPLES,
 };
+use broker_engine::limits::TAIL_NOTED_MS;
 use broker_engine::metadata::images::Images;
 use broker_engine::partition::notices::{self, Notice};
 use broker_engine::partition::recent_tails::RecentTails;
@@ -185,7 +186,8 @@ impl Succession {
 
     /// Counts the recent tails for heartbeats to report. Blocks.
     fn count_tails(&self) -> Result<(), LogError> {
-        let recent = self.tails.lock().list(&self.data, self.wall.time().ms, clock::now())?;
+        let (time, gaps) = self.wall.time_for_expiry(&self.images.load());
+        let recent = self.tails.lock().list(&self.data, gaps.time_for(TAIL_NOTED_MS, time.ms), clock::now())?;
         let (tails, torn) = (set_aside::truncated(&recent), notices::of_last_writes(&self.data, &recent)?);
         self.controllers.history.report_recent_tails(self.report(&tails, &[], torn, &strays::tails_dir(&self.data)));
         Ok(())

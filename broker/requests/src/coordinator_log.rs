@@ -89,7 +89,7 @@ impl CoordinatorLog for PartitionLog {
     }
 
     fn now(&self) -> Now {
-        let time = self.context.wall.time_for_expiry();
-        Now { mono: clock::now(), wall: time.ms, earliest: time.earliest, latest: time.latest }
+        let (time, gaps) = self.context.wall.time_for_expiry(&self.context.images.load());
+        Now { mono: clock::now(), wall: time.ms, earliest: time.earliest, latest: time.latest, gaps }
     }
 }

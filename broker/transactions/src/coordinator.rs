@@ -351,7 +351,7 @@ impl Coordinator {
         if now.mono < self.next_expiry_at {
             return Vec::new();
         }
-        let is_unused = |since: i64| now.earliest.saturating_sub(since) >= self.settings.id_expiration_ms;
+        let is_unused = |since: i64| now.age(since) >= self.settings.id_expiration_ms;
         let unused = self.idle.iter().take_while(|(since, _)| is_unused(*since)).take(EXPIRY_STEP);
         let unused = unused.map(|(_, id)| id.clone()).collect::<Vec<_>>();
         if unused.len() < EXPIRY_STEP {

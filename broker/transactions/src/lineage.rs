@@ -24,8 +24,8 @@ pub(crate) struct LogEpochs {
     doubtful: Option<LeaderEpoch>,
     /// The latest that began with an unclean election.
     given_up: Option<LeaderEpoch>,
-    /// When the ids that it or a recovery has lost would have expired, in ms since 1970.
-    pub(crate) lost_ids_expire_at: Option<i64>,
+    /// When it or a recovery has lost ids, in ms since 1970, and after how many ms those would have expired.
+    pub(crate) lost_ids: Option<(i64, i64)>,
     /// See [`Settings::lossless_since`].
     lossless_since: Option<LeaderEpoch>,
 }
@@ -43,7 +43,7 @@ impl LogEpochs {
             current: state.leader_epoch,
             doubtful: state.unclean_epoch,
             given_up,
-            lost_ids_expire_at: lost_at.map(|at_ms| settings.id_expiration_ms.saturating_add_unsigned(at_ms)),
+            lost_ids: lost_at.map(|at_ms| (i64::try_from(at_ms).unwrap_or(i64::MAX), settings.id_expiration_ms)),
             lossless_since: settings.lossless_since,
         })
     }

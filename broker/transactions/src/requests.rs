@@ -9,6 +9,7 @@ use kafka::error::KafkaError;
 use kafka::messages::*;
 pub use kafka::records::Record;
 use protocol::ids::TopicId;
+use protocol::metadata::time::Gaps;
 use std::sync::Arc;
 
 /// The time of a step.
@@ -22,12 +23,19 @@ pub struct Now {
     pub earliest: i64,
     /// The latest that it may be. The last use of an id is dated by this time.
     pub latest: i64,
+    /// Wall time that nobody has seen pass. It adds to no age.
+    pub gaps: Gaps,
 }
 
 impl Now {
     /// A time on which all clocks agree.
     pub const fn exactly(mono: u64, wall: i64) -> Self {
-        Self { mono, wall, earliest: wall, latest: wall }
+        Self { mono, wall, earliest: wall, latest: wall, gaps: Gaps::NONE }
+    }
+
+    /// The time that has certainly passed since this date.
+    pub(crate) fn age(&self, date: i64) -> i64 {
+        self.gaps.age(date, self.earliest)
     }
 }
 

@@ -63,7 +63,7 @@ impl<'a> Step<'a> {
 
     /// Whether the log may have lost all records of this transactional id, and they would not have expired yet.
     pub(crate) fn may_have_lost_id(&self) -> bool {
-        self.epochs.is_some_and(|epochs| Some(self.now.earliest) < epochs.lost_ids_expire_at)
+        self.epochs.and_then(|epochs| epochs.lost_ids).is_some_and(|(at, expiry_ms)| self.now.age(at) < expiry_ms)
     }
 
     /// Marks the durable state as changed and returns the update timestamp. A step writes one record with the final state,

@@ -7,6 +7,7 @@
 use log::{Compaction, CompactionPlan, CompactionRules, LogError};
 use protocol::ids::Millis;
 use protocol::metadata::configs::{CompactionConfig, TopicConfig};
+use protocol::metadata::time::ExpiryTime;
 
 use super::compaction_flaws::KnownFlaws;
 use super::io::PartitionIo;
@@ -73,16 +74,15 @@ impl CompactionState {
 }
 
 impl Partition {
-    /// How much the log needs compaction; None: not at all, or it cannot be compacted. `wall_ms` is the time of
-    /// [`log::retention::RetentionClock`].
-    pub(crate) fn compaction_need(&mut self, config: &TopicConfig, wall_ms: i64) -> Option<Need> {
+    /// How much the log needs compaction; None: not at all, or it cannot be compacted.
+    pub(crate) fn compaction_need(&mut self, config: &TopicConfig, time: ExpiryTime) -> Option<Need> {
         let config = config.compaction?;
-        need(&self.plan_compaction(&config, u64::MAX, wall_ms)?, &config, wall_ms)
+        need(&self.plan_compaction(&config, u64::MAX, time)?, &config, time.ms)
     }
 
-    fn plan_compaction(&mut self, config: &CompactionConfig, limit: u64, wall_ms: i64) -> Option<CompactionPlan> {
+    fn plan_compaction(&mut self, config: &CompactionConfig, limit: u64, time: ExpiryTime) -> Option<CompactionPlan> {
         let stable = self.replica.compactable_to().filter(|_| !self.dead)?.min(self.held_from());
-        let plan = self.log.compaction_plan(stable.min(limit), config.lag_ms, wall_ms)?;
+        let plan = self.log.compaction_plan(stable.min(limit), config.lag_ms, time.for_lifetime(config.lag_ms))?;
         Some(plan).filter(|plan| self.compaction.tried != Some(self.task(plan)))
     }
 
@@ -94,15 +94,16 @@ impl Partition {
     pub(crate) fn begin_compaction(
         &mut self,
         config: &TopicConfig,
-        wall_ms: i64,
+        time: ExpiryTime,
         now: Now,
         out: &mut dyn PartitionIo,
     ) -> Option<Compaction> {
         let config = config.compaction?;
-        let plan = self.plan_compaction(&config, self.compaction_limit(now, out), wall_ms)?;
+        let plan = self.plan_compaction(&config, self.compaction_limit(now, out), time)?;
         // The first compaction that reaches a tombstone only records how long it must stay.
         let replicated = self.replica.replicated_to().min(plan.from);
-        // `wall_ms` may be behind, and leap ahead at a restart. So a tombstone's stay counts from the latest time that it may be.
+        let wall_ms = time.for_lifetime(config.delete_retention_ms);
+        // That may be behind, and catch up later. So a tombstone's stay counts from the latest time that it may be.
         let behind_ms = u64::try_from(out.arrival().latest.saturating_sub(wall_ms)).unwrap_or(0);
         let kept_ms = config.delete_retention_ms;
         let rules = CompactionRules {

@@ -49,6 +49,7 @@ use protocol::batch::Parts;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::configs::{FlushPolicy, TopicConfig};
+use protocol::metadata::time::ExpiryTime;
 use protocol::rpc::pb::diagnosis::v1::MeasuredPartition;
 use protocol::vitals::Load;
 use std::collections::VecDeque;
@@ -343,8 +344,8 @@ impl Partition {
     }
 
     /// Runs retention: closes a segment that is old enough, so that the next run may delete it, and proposes a new log
-    /// start if this replica leads. `wall_ms` is the time of [`retention::RetentionClock`].
-    pub fn retain(&mut self, config: &TopicConfig, wall_ms: i64, now: Now, out: &mut dyn PartitionIo) {
+    /// start if this replica leads.
+    pub fn retain(&mut self, config: &TopicConfig, time: ExpiryTime, now: Now, out: &mut dyn PartitionIo) {
         if self.dead {
             return;
         }
@@ -361,9 +362,9 @@ impl Partition {
             return self.fail("removal of the log before a copy", &error, out);
         }
         let Arrival { earliest, latest } = out.arrival();
-        let arrival = Arrival { earliest: earliest.min(wall_ms), latest: latest.max(wall_ms) };
+        let arrival = Arrival { earliest: earliest.min(time.ms), latest: latest.max(time.ms) };
         let dated = self.log.date_segments(arrival);
-        if let Err(error) = dated.and_then(|()| self.log.roll_if_old(wall_ms, config.segment_ms))
+        if let Err(error) = dated.and_then(|()| self.log.roll_if_old(time.ms, config.segment_ms))
             && !matches!(error, LogError::DiskFull { .. })
         {
             return self.fail("look at the age of segments", &error, out);
@@ -375,6 +376,7 @@ impl Partition {
         let max_bytes = config.retention_bytes.map(|bytes| bytes.saturating_add(self.uncommitted_bytes()));
         let limits = RetentionLimits { max_age_ms: config.retention_ms, max_bytes };
         let highest = self.replica.retention_limit().min(self.held_from());
+        let wall_ms = time.for_lifetime(config.retention_ms.unwrap_or(0));
         if let Some(upto) = retention::new_start(&self.log.segments(), &limits, wall_ms, highest) {
             self.step(Input::Retain { upto }, now, out);
         }

@@ -27,7 +27,7 @@ impl RecentTails {
             let label @ Label::Day(_) = Label::of(&name) else { continue };
             let until = match &self.until {
                 Some(known) => known.get(&name).copied().unwrap_or(now + LOSS_NOTED_MS),
-                None if label.is_recent(wall_ms) => now + LOSS_NOTED_MS,
+                None if label.may_be_recent(wall_ms) => now + LOSS_NOTED_MS,
                 None => now,
             };
             if now < until || label.is_recent(wall_ms) {
@@ -65,5 +65,7 @@ mod tests {
         assert_eq!(list(500, 10), ["b.day-100", "c.day-100"], "the clock was corrected");
         assert_eq!(list(501, LOSS_NOTED_MS), ["c.day-100"]);
         assert!(list(501, LOSS_NOTED_MS + 10).is_empty());
+        let after_restart = RecentTails::default().list(&data, 50 * DAY_MS, 0).expect("a sound disk");
+        assert_eq!(after_restart.len(), 2, "the clock that has dated these was ahead");
     }
 }

@@ -51,6 +51,11 @@ impl Label {
         matches!(self, Self::Day(day) if day.abs_diff(wall_ms / DAY_MS) <= RECENT_TAIL_DAYS)
     }
 
+    /// Whether it is recent, or lies in the future.
+    pub(super) fn may_be_recent(self, wall_ms: i64) -> bool {
+        self.is_recent(wall_ms) || matches!(self, Self::Day(day) if day > wall_ms / DAY_MS)
+    }
+
     pub(super) fn of(name: &str) -> Self {
         let read = |part: &str| match part {
             "uncompared" => Some(Self::Uncompared),

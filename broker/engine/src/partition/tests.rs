@@ -915,7 +915,7 @@ fn all_replicas_of_a_quiet_partition_are_empty_after_its_retention_time() {
     let mut left_after = |wall_ms| {
         for id in 1..=3 {
             trio.with(id, |p, now, out| {
-                p.retain(&config, wall_ms, now, out);
+                p.retain(&config, ExpiryTime::exactly(wall_ms), now, out);
                 p.mark_end(out);
             });
         }

@@ -60,7 +60,7 @@ impl Partition {
             (Truncation::ForCopy { .. }, Some(from)) if from == self.log.start_offset() => Label::Uncompared,
             _ => Label::None,
         };
-        let mut tail = self.tail_to_keep(to, overruled, unsure, label, out.wall_ms());
+        let mut tail = self.tail_to_keep(to, overruled, unsure, label, out.arrival().latest);
         if let Some(tail) = &mut tail {
             // After each piece the leader is asked again. Before a reset, a shorter log might seem to have nothing worth keeping.
             tail.may_split = matches!(what, Truncation::Tail);

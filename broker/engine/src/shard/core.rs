@@ -19,13 +19,13 @@ mod tests;
 
 use bytes::Bytes;
 use log::data_dir::DataDir;
-use log::retention::RetentionClock;
 use log::{Compaction, Flushed, LimitedRead, Log, LogError, TimesChecked};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
+use protocol::metadata::time::{ClusterClock, ExpiryTime};
 use protocol::vitals::Load;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -155,8 +155,7 @@ struct Housekeeping {
     report_at: Millis,
     /// When retention ran last; a shorter interval counts at once.
     retained_at: Millis,
-    /// Created on first use. By then the controllers' clocks are known, in case this broker's clock is wrong.
-    retention_clock: Option<RetentionClock>,
+    clock: ClusterClock,
     gauges: Gauges,
     busy: Vec<TopicPartition>,
     loads: LoadRound,
@@ -189,7 +188,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                 next: now,
                 report_at: now,
                 retained_at: now,
-                retention_clock: None,
+                clock: ClusterClock::default(),
                 gauges: Gauges::default(),
                 busy: Vec::new(),
                 loads: LoadRound::default(),
@@ -624,24 +623,23 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     /// The wall time by which records are deleted and compacted.
-    fn believed_ms(&mut self, now: Now) -> i64 {
-        let wall = self.io.wall_ms();
-        let clock = self.housekeeping.retention_clock.get_or_insert_with(|| RetentionClock::new(now.at, wall));
-        // That clock cannot notice a wall clock that was ahead from the start.
-        let reached = self.io.arrival().earliest.saturating_add(limits::CLOCK_TOLERANCE_MS);
-        clock.now_ms(now.at, wall).min(reached)
+    fn expiry_time(&mut self, now: Now) -> ExpiryTime {
+        let (wall, arrival) = (self.io.wall_ms(), self.io.arrival());
+        let clock = &mut self.housekeeping.clock;
+        clock.take(self.image.cluster.clock.as_ref(), now.at);
+        clock.follow(arrival.earliest, arrival.latest, now.at);
+        ExpiryTime { ms: wall.min(arrival.earliest.saturating_add(limits::CLOCK_TOLERANCE_MS)), gaps: clock.gaps() }
     }
 
     fn retain(&mut self, now: Now) {
-        let believed = self.believed_ms(now);
-        let unbelieved = self.io.wall_ms().saturating_sub(believed);
+        let believed = self.expiry_time(now);
+        let unbelieved = self.io.wall_ms().saturating_sub(believed.ms);
         if unbelieved > limits::RETENTION_UNBELIEVED_WARN_MS {
             tracing::warn!(
                 unbelieved_ms = unbelieved,
-                "the wall clock leapt, or is ahead of the controllers': retention does not go by it"
+                "the wall clock is ahead of the controllers': retention does not go by it"
             );
         }
-        metrics::gauge!(RETENTION_UNBELIEVED_MS, "shard" => self.shard.0.to_string()).set(unbelieved as f64);
         let (mut needs, mut configs, mut notices) = (Vec::new(), BTreeMap::new(), Vec::new());
         for (at, partition) in self.partitions.iter_mut() {
             self.io.progressed();
@@ -654,6 +652,9 @@ impl<Io: CoreIo> ShardCore<Io> {
             }
             self.touched.insert(*at);
         }
+        let longest_ms = configs.values().filter_map(|config| config.retention_ms).max().unwrap_or(0);
+        let behind = unbelieved.saturating_add(believed.ms.saturating_sub(believed.for_lifetime(longest_ms)));
+        metrics::gauge!(RETENTION_UNBELIEVED_MS, "shard" => self.shard.0.to_string()).set(behind as f64);
         self.io.report_compaction(self.shard.0, notices);
         self.compact(needs, now);
     }

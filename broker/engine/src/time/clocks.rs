@@ -5,7 +5,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use crate::limits::{CLOCK_ANSWER_MS_MAX, CLOCK_HEARD_MS_MAX, CLOCK_TOLERANCE_MS};
-use log::retention::{Arrival, RetentionClock};
+use log::retention::Arrival;
 use protocol::ids::{ControllerId, Millis};
 use std::collections::BTreeMap;
 
@@ -48,6 +48,12 @@ impl WallTime {
     /// A time with no uncertainty.
     pub const fn exactly(ms: i64) -> Self {
         Self { ms, earliest: ms, latest: ms }
+    }
+
+    /// The same, given that the cluster's stored clock shows `ms`, for which the clocks of all brokers count too.
+    #[must_use]
+    pub const fn reaching(self, ms: i64) -> Self {
+        if ms.saturating_sub(self.latest) > CLOCK_TOLERANCE_MS { Self { latest: ms, ..self } } else { self }
     }
 
     /// The bounds as an arrival time, from which retention counts.
@@ -99,25 +105,6 @@ impl Middle {
     }
 }
 
-/// Keeps the earliest time from leaping ahead when all clocks do, as they do if the broker and its controller share a
-/// machine.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct LeapGuard(Option<RetentionClock>);
-
-impl LeapGuard {
-    /// Takes the time at a controller's answer. It follows the latest time, because one clock that was behind at the
-    /// first answer would otherwise hold it back for good.
-    pub fn follow(&mut self, time: WallTime, now: Millis) {
-        self.0.get_or_insert(RetentionClock::new(now, time.latest)).now_ms(now, time.latest);
-    }
-
-    /// The same time, with an earliest one that leaves out the leaps since the first answer.
-    pub fn widen(self, time: WallTime, now: Millis) -> WallTime {
-        let Some(mut clock) = self.0 else { return time };
-        WallTime { earliest: time.earliest.min(clock.now_ms(now, time.latest)), ..time }
-    }
-}
-
 fn signed(ms: Millis) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
@@ -157,26 +144,10 @@ mod tests {
     }
 
     #[test]
-    fn no_leap_advances_the_time_by_which_things_expire() {
-        let leap = 8 * 24 * HOUR;
-        for (own, controller) in [(leap, 0), (0, leap), (leap, leap)] {
-            let (mut guard, after) = (LeapGuard::default(), time(own + 1_000, &[controller + 1_000]));
-            guard.follow(time(0, &[0]), 0);
-            guard.follow(after, 1_000);
-            let widened = guard.widen(after, 1_000);
-            assert!((TRUE + 1_000..=TRUE + 1_100).contains(&widened.earliest), "{own}, {controller}: {widened:?}");
-            assert_eq!((widened.ms, widened.latest), (after.ms, after.latest));
-        }
-    }
-
-    #[test]
-    fn one_clock_that_is_wrong_from_the_start_expires_nothing_early_and_delays_nothing_once_it_is_right() {
-        for off in [-HOUR, HOUR] {
-            let (mut guard, first) = (LeapGuard::default(), time(off, &[0]));
-            guard.follow(first, 0);
-            assert_eq!(guard.widen(first, 0).earliest, TRUE.min(TRUE + off));
-            assert_eq!(guard.widen(time(1_000, &[1_000]), 1_000), WallTime::exactly(TRUE + 1_000));
-        }
+    fn nothing_is_dated_before_the_clusters_time_if_this_broker_and_its_controller_are_behind() {
+        let behind = time(-HOUR, &[-HOUR]);
+        assert_eq!(behind.reaching(TRUE), WallTime { latest: TRUE, ..behind });
+        assert_eq!(behind.reaching(behind.ms + CLOCK_TOLERANCE_MS), behind);
     }
 
     /// It is known as `localhost` from the configuration, and under its name in the quorum.

@@ -4,11 +4,13 @@
 
 use parking_lot::Mutex;
 use protocol::ids::{ControllerId, Millis};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::time::{ClusterClock, Gaps};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use transport::clock;
 
-use crate::time::clocks::{Clocks, LeapGuard, Middle, WallTime};
+use crate::time::clocks::{Clocks, Middle, WallTime};
 
 const UNKNOWN: i64 = i64::MIN;
 
@@ -18,7 +20,9 @@ pub struct WallClock(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     clocks: Mutex<Clocks>,
-    leaps: Mutex<LeapGuard>,
+    cluster: Mutex<ClusterClock>,
+    /// What the cluster's stored clock showed at this machine's boot.
+    stored: AtomicI64,
     /// The bounds of a [`Middle`]. They are not updated atomically together, which is harmless because they hardly
     /// change between heartbeats.
     low: AtomicI64,
@@ -32,7 +36,8 @@ impl Default for Inner {
         let unknown = || AtomicI64::new(UNKNOWN);
         Self {
             clocks: Mutex::default(),
-            leaps: Mutex::default(),
+            cluster: Mutex::default(),
+            stored: unknown(),
             low: unknown(),
             high: unknown(),
             warned: AtomicBool::new(false),
@@ -51,7 +56,6 @@ impl WallClock {
         self.0.low.store(middle.low, Ordering::Relaxed);
         self.0.high.store(middle.high, Ordering::Relaxed);
         drop(clocks);
-        self.0.leaps.lock().follow(middle.time(own, now), now);
         let ahead = middle.ahead(own, now);
         if self.0.warned.swap(ahead != 0, Ordering::Relaxed) == (ahead != 0) {
             return;
@@ -73,14 +77,28 @@ impl WallClock {
     }
 
     pub fn time(&self) -> WallTime {
-        let wall_ms = clock::wall_ms();
-        self.middle().map_or(WallTime::exactly(wall_ms), |middle| middle.time(wall_ms, clock::now()))
+        let (wall_ms, now) = (clock::wall_ms(), clock::now());
+        let time = self.middle().map_or(WallTime::exactly(wall_ms), |middle| middle.time(wall_ms, now));
+        time.reaching(self.0.stored.load(Ordering::Relaxed).saturating_add_unsigned(now))
     }
 
-    /// The time for state that expires. What is dated by its `latest` and aged by its `earliest` never expires early
-    /// because one clock is wrong, or because all leap ahead.
-    pub fn time_for_expiry(&self) -> WallTime {
-        let guard = *self.0.leaps.lock();
-        guard.widen(self.time(), clock::now())
+    /// The time for state that expires, and the gaps in it. What is dated by its `latest`, and aged by its `earliest` without the gaps,
+    /// never expires early because one clock is wrong, or because all leap.
+    pub fn time_for_expiry(&self, image: &MetadataImage) -> (WallTime, Gaps) {
+        let (mut cluster, now) = (self.0.cluster.lock(), clock::now());
+        cluster.take(image.cluster.clock.as_ref(), now);
+        let stored = cluster.stored_time(0);
+        self.0.stored.store(stored.unwrap_or(UNKNOWN), Ordering::Relaxed);
+        let time = self.time();
+        // This broker's clock alone is no place to start from.
+        if stored.is_some() || self.middle().is_some() {
+            cluster.follow(time.earliest, time.latest, now);
+        }
+        (time, cluster.gaps())
+    }
+
+    /// Notes a new reading of the cluster's clock, or a leap of the clocks. Time that passes before this is called may become a gap.
+    pub fn follow(&self, image: &MetadataImage) {
+        self.time_for_expiry(image);
     }
 }

@@ -6,6 +6,7 @@ use crate::transactions::{self, marker};
 use groups::{Request, limits};
 use kafka::error::KafkaError;
 use kafka::messages::*;
+use protocol::metadata::time::{Gap, Gaps};
 use uuid::Uuid;
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -113,6 +114,21 @@ fn no_offset_expires_early_because_a_clock_leaps_ahead_or_was_behind_at_the_comm
             assert_eq!(world.committed(0).committed_offset, 9, "{at_commit}, {retention_time_ms}");
             world.pass(2 * DAY_MS);
             assert_eq!(world.committed(0).committed_offset, -1, "{at_commit}, {retention_time_ms}");
+        }
+    }
+}
+
+#[test]
+fn no_offset_expires_early_because_all_clocks_leap() {
+    for retention_time_ms in [-1, (7 * DAY_MS).cast_signed()] {
+        let mut world = World::new();
+        assert_eq!(world.commit(4, OffsetCommitRequest { retention_time_ms, ..commit("", -1, 0, 9) }), 0);
+        let from_ms = world.now().wall;
+        world.ms += 30 * DAY_MS;
+        world.gaps = Gaps::of([Gap { from_ms, to_ms: world.now().wall }]);
+        for (passed_ms, offset) in [(6 * DAY_MS, 9), (2 * DAY_MS, -1)] {
+            world.pass(passed_ms);
+            assert_eq!(world.committed(0).committed_offset, offset, "{retention_time_ms}");
         }
     }
 }

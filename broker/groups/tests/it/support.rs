@@ -9,6 +9,7 @@ use groups::{
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use kafka::records::write_subscription;
+use protocol::metadata::time::Gaps;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -210,6 +211,7 @@ pub(crate) struct World {
     pub(crate) ms: u64,
     /// How far the wall clock is ahead of the only controller's, ms.
     pub(crate) clock_error_ms: i64,
+    pub(crate) gaps: Gaps,
     /// Who sends the next requests.
     pub(crate) user: &'static str,
     /// From where.
@@ -235,6 +237,7 @@ impl World {
             topics,
             ms: 0,
             clock_error_ms: 0,
+            gaps: Gaps::NONE,
             user: "app",
             address: None,
             connection: None,
@@ -249,7 +252,7 @@ impl World {
     pub(crate) fn now(&self) -> Now {
         let right = BEGIN + i64::try_from(self.ms).expect("tests are short");
         let wall = right + self.clock_error_ms;
-        Now { mono: 5_000 + self.ms, wall, earliest: wall.min(right), latest: wall.max(right) }
+        Now { mono: 5_000 + self.ms, wall, earliest: wall.min(right), latest: wall.max(right), gaps: self.gaps }
     }
 
     fn carry_out(&mut self, effects: Vec<Effect>) {

@@ -238,9 +238,14 @@ pub(crate) fn since_wall(wall: i64, now: Now) -> Millis {
     now.wall.saturating_sub(wall).max(0).unsigned_abs()
 }
 
-/// Like [`since_wall`], but a clock that is ahead does not add to it.
+/// The time since a date that was taken from [`Now::latest`], for reports.
+pub(crate) fn since_latest(wall: i64, now: Now) -> Millis {
+    now.latest.saturating_sub(wall).max(0).unsigned_abs()
+}
+
+/// Like [`since_wall`], but neither a clock that is ahead nor a leap of all clocks adds to it.
 pub(crate) fn surely_since(wall: i64, now: Now) -> Millis {
-    now.earliest.saturating_sub(wall).max(0).unsigned_abs()
+    now.gaps.age(wall, now.earliest).max(0).unsigned_abs()
 }
 
 /// Something that keeps failing.

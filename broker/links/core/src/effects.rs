@@ -3,6 +3,7 @@
 pub use kafka::records::Record;
 use protocol::error::ApiError;
 use protocol::ids::{BrokerId, Millis};
+use protocol::metadata::time::Gaps;
 use protocol::rpc::pb::admin::v1::{ChangeLinkRequest, ChangeLinkResponse};
 use protocol::rpc::pb::link::v1::{PeerRequest, PeerResponse};
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, CoordinatorResponse};
@@ -18,12 +19,14 @@ pub struct Now {
     pub earliest: i64,
     /// The latest that it may be. Those waits begin at this time.
     pub latest: i64,
+    /// Wall time that nobody has seen pass. It adds to no age.
+    pub gaps: Gaps,
 }
 
 impl Now {
     /// A time on which all clocks agree.
     pub const fn exactly(mono: Millis, wall: i64) -> Self {
-        Self { mono, wall, earliest: wall, latest: wall }
+        Self { mono, wall, earliest: wall, latest: wall, gaps: Gaps::NONE }
     }
 }
 

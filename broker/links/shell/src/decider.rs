@@ -79,7 +79,7 @@ impl Decider for LinkDecider {
 }
 
 fn time(now: Now) -> links::Now {
-    links::Now { mono: now.mono, wall: now.wall, earliest: now.earliest, latest: now.latest }
+    links::Now { mono: now.mono, wall: now.wall, earliest: now.earliest, latest: now.latest, gaps: now.gaps }
 }
 
 fn decisions(effects: Vec<Effect>) -> Vec<Decision<LinkDecider>> {

@@ -117,6 +117,7 @@ impl Stream {
                             if answer.seq == last.0 {
                                 let votes = controllers.is_voter(&self.endpoint);
                                 self.parts.handles.wall.heard(self.number, votes, answer.wall_clock_ms, last.1);
+                                self.parts.handles.wall.follow(&self.parts.handles.images.load());
                             }
                             if answer.active && answer.error_code == 0 {
                                 self.parts.handles.vitals.take_order(answer.slow_links.take().map(slow_link_order));

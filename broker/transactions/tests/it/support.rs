@@ -3,6 +3,7 @@
 use kafka::messages::*;
 use kafka::records::{write_key, write_value};
 use protocol::ids::ConnectionId;
+use protocol::metadata::time::Gaps;
 use std::collections::BTreeMap;
 use transactions::{Coordinator, Effect, MarkerId, Now, Partition, Record, Request, RequestId, Response, Settings};
 
@@ -79,6 +80,7 @@ pub(crate) struct World {
     pub(crate) ms: u64,
     /// How far the wall clock is ahead of the only controller's, ms.
     pub(crate) clock_error_ms: i64,
+    pub(crate) gaps: Gaps,
     /// Markers that are on their way.
     pub(crate) marks: Vec<WriteMarkers>,
     /// What the coordinators have reported.
@@ -101,6 +103,7 @@ impl World {
             log: Vec::new(),
             ms: 0,
             clock_error_ms: 0,
+            gaps: Gaps::NONE,
             marks: Vec::new(),
             reported: Vec::new(),
             has_ids: true,
@@ -134,7 +137,7 @@ impl World {
     pub(crate) fn now(&self) -> Now {
         let right = BEGIN + i64::try_from(self.ms).expect("tests are short");
         let wall = right + self.clock_error_ms;
-        Now { mono: 5_000 + self.ms, wall, earliest: wall.min(right), latest: wall.max(right) }
+        Now { mono: 5_000 + self.ms, wall, earliest: wall.min(right), latest: wall.max(right), gaps: self.gaps }
     }
 
     pub(crate) fn carry_out(&mut self, effects: Vec<Effect>) {

@@ -2,6 +2,7 @@
 
 use crate::support::*;
 use kafka::messages::*;
+use protocol::metadata::time::{Gap, Gaps};
 use transactions::{Effect, Partition, Request, limits};
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -119,6 +120,19 @@ fn no_id_expires_early_because_a_clock_leaps_ahead_or_was_behind_at_its_last_use
             world.pass(passed_ms);
             assert_eq!(world.replayed().snapshot(None, usize::MAX).len(), known, "{at_use}");
         }
+    }
+}
+
+#[test]
+fn no_id_expires_early_because_all_clocks_leap() {
+    let mut world = World::new();
+    world.init(None).expect("it is the first");
+    let from_ms = world.now().wall;
+    world.ms += 30 * DAY_MS;
+    world.gaps = Gaps::of([Gap { from_ms, to_ms: world.now().wall }]);
+    for (passed_ms, known) in [(6 * DAY_MS, 1), (2 * DAY_MS, 0)] {
+        world.pass(passed_ms);
+        assert_eq!(world.replayed().snapshot(None, usize::MAX).len(), known);
     }
 }
 

@@ -237,7 +237,7 @@ impl Process {
         if self.setup.expiry.is_none() {
             return groups::Now::exactly(mono, wall.ms);
         }
-        groups::Now { mono, wall: wall.ms, earliest: wall.earliest, latest: wall.latest }
+        groups::Now { earliest: wall.earliest, latest: wall.latest, ..groups::Now::exactly(mono, wall.ms) }
     }
 
     /// When a coordinator wants its next turn, on this node's clock.

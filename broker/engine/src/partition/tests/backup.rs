@@ -55,7 +55,7 @@ impl Trio {
     /// The log start after retention has deleted all that it may.
     fn retain_nothing(&mut self, id: u32) -> u64 {
         let config = TopicConfig { retention_bytes: Some(0), ..MetadataImage::default().topic_config(AT.topic) };
-        self.with(id, |p, now, out| p.retain(&config, 1_000, now, out));
+        self.with(id, |p, now, out| p.retain(&config, ExpiryTime::exactly(1_000), now, out));
         self.settle();
         self.log(id).0
     }
@@ -156,7 +156,8 @@ fn nothing_is_deleted_or_compacted_beyond_what_this_history_of_the_backup_has() 
     let epoch = trio.view.leader_epoch;
     let mut with_keep = |history, stored| {
         (1..=2).for_each(|id| trio.with(id, |p, _, _| p.keep_stored(history, stored)));
-        let compacts = trio.with(2, |p, _, _| p.compaction_need(&compacted_topic(), 1_000)).is_some();
+        let compacts =
+            trio.with(2, |p, _, _| p.compaction_need(&compacted_topic(), ExpiryTime::exactly(1_000))).is_some();
         (compacts, trio.retain_nothing(1))
     };
     assert_eq!(with_keep(HistoryId::default(), position(6, epoch)), (false, 0), "of another history");
@@ -182,7 +183,7 @@ fn uncommitted_records_do_not_count_towards_the_size_that_retention_keeps() {
     trio.produce(1, &value, 2, Acks::All);
     for (high_watermark, start) in [(4, 1), (6, 3)] {
         assert_eq!(trio.with(1, |p, _, _| (p.replica.high_watermark(), p.log.end_offset())), (high_watermark, 6));
-        trio.with(1, |p, now, out| p.retain(&config, 1_000, now, out));
+        trio.with(1, |p, now, out| p.retain(&config, ExpiryTime::exactly(1_000), now, out));
         trio.settle();
         assert_eq!(trio.log(1).0, start);
     }

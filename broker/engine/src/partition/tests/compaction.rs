@@ -10,6 +10,7 @@ use protocol::batch::{batches, records};
 use protocol::metadata::configs::{CompactionConfig, TopicConfig};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::RewindTo;
+use protocol::metadata::time::{Gap, Gaps};
 use std::sync::atomic::AtomicU64;
 
 /// Compacts whatever can be, and keeps no tombstones.
@@ -47,7 +48,7 @@ impl Trio {
     }
 
     pub(super) fn begin(&mut self, id: u32, wall_ms: i64) -> Option<log::Compaction> {
-        self.with(id, |p, now, out| p.begin_compaction(&compacted_topic(), wall_ms, now, out))
+        self.with(id, |p, now, out| p.begin_compaction(&compacted_topic(), ExpiryTime::exactly(wall_ms), now, out))
     }
 
     /// Steps a compaction to its end. False: it had to end earlier.
@@ -227,6 +228,22 @@ fn overruled_records_are_reported_though_the_leader_has_forgotten_later_tombston
 }
 
 #[test]
+fn a_leap_of_all_clocks_does_not_shorten_the_stay_of_a_tombstone() {
+    let mut config = compacted_topic();
+    config.compaction.as_mut().expect("compacted").delete_retention_ms = 100;
+    let (mut trio, gaps) = (Trio::deleted_without_3(), Gaps::of([Gap { from_ms: 50, to_ms: 5_000 }]));
+    for (ms, forgotten) in [(1, 0), (5_050, 0), (5_051, 3)] {
+        let compaction = trio.with(1, |p, now, out| {
+            out.wall_ms = ms;
+            p.begin_compaction(&config, ExpiryTime { ms, gaps }, now, out)
+        });
+        assert!(trio.finish(1, compaction.expect("there is something to compact")));
+        assert_eq!(trio.forgotten(1), forgotten, "{ms}");
+        trio.finalize_segment();
+    }
+}
+
+#[test]
 fn a_tombstone_that_is_compacted_under_a_slow_clock_stays_for_its_time_after_the_correction() {
     let mut config = compacted_topic();
     config.compaction.as_mut().expect("compacted").delete_retention_ms = 100;
@@ -236,7 +253,7 @@ fn a_tombstone_that_is_compacted_under_a_slow_clock_stays_for_its_time_after_the
         for (believed_ms, forgotten) in [(1, 0), (5_099, 0), (5_100, 3)] {
             let compaction = trio.with(1, |p, now, out| {
                 (out.wall_ms, out.ahead_ms) = clocks;
-                p.begin_compaction(&config, believed_ms, now, out)
+                p.begin_compaction(&config, ExpiryTime::exactly(believed_ms), now, out)
             });
             assert!(trio.finish(1, compaction.expect("there is something to compact")));
             assert_eq!(trio.forgotten(1), forgotten, "{clocks:?}, {believed_ms}");
@@ -504,7 +521,8 @@ fn what_a_copy_replaces_stays_until_the_copy_is_in_sync_if_only_the_leader_has_i
     trio.wait(1_000);
     assert!(trio.is_in_sync(3));
     let kept = trio.former(3).expect("the leader was alone in the ISR");
-    let retain = |trio: &mut Trio| trio.with(3, |p, now, out| p.retain(&compacted_topic(), 3, now, out));
+    let retain =
+        |trio: &mut Trio| trio.with(3, |p, now, out| p.retain(&compacted_topic(), ExpiryTime::exactly(3), now, out));
     retain(&mut trio);
     assert_eq!(trio.former(3), None);
     assert!(!trio.nodes[&BrokerId(3)].storage.exists(&kept).expect("a sound disk"));
@@ -791,7 +809,7 @@ fn a_log_is_not_compacted_again_before_that_can_bring_anything() {
     }
     trio.mark(1, 7, true);
     trio.settle();
-    let need = |trio: &mut Trio| trio.with(1, |p, _, _| p.compaction_need(&compacted_topic(), 5));
+    let need = |trio: &mut Trio| trio.with(1, |p, _, _| p.compaction_need(&compacted_topic(), ExpiryTime::exactly(5)));
     trio.compact(1, 1);
     // The marker is in the active segment, so nobody can tell yet whether the transaction counts.
     trio.compact(1, 2);

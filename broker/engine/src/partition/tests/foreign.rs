@@ -670,9 +670,12 @@ fn retention_and_compaction_stay_below_what_the_link_has_confirmed() {
     let link = trio.view.foreign.link.expect("it is linked").id;
     let config = TopicConfig { retention_bytes: Some(0), ..MetadataImage::default().topic_config(AT.topic) };
     let upto = |trio: &mut Trio| {
-        trio.with(1, |p, now, out| p.retain(&config, 1_000, now, out));
+        trio.with(1, |p, now, out| p.retain(&config, ExpiryTime::exactly(1_000), now, out));
         trio.settle();
-        (trio.log(1).0, trio.with(2, |p, _, _| p.compaction_need(&compacted_topic(), 1_000)).is_some())
+        (
+            trio.log(1).0,
+            trio.with(2, |p, _, _| p.compaction_need(&compacted_topic(), ExpiryTime::exactly(1_000))).is_some(),
+        )
     };
     assert_eq!(upto(&mut trio), (0, false), "nobody has told the replicas");
     trio.with(1, |p, _, _| p.keep_from(link, 2));
@@ -692,7 +695,7 @@ fn a_broker_that_may_not_have_heard_of_a_link_compacts_only_if_its_disk_is_short
         trio.put("key", Some("value"));
         trio.finalize_segment();
     }
-    trio.with(2, |p, now, out| p.retain(&compacted_topic(), 1_000, now, out));
+    trio.with(2, |p, now, out| p.retain(&compacted_topic(), ExpiryTime::exactly(1_000), now, out));
     trio.now.lease.valid_until = trio.now.at;
     trio.put("key", Some("beyond the cut"));
     trio.finalize_segment();

@@ -454,7 +454,7 @@ fn records_are_deleted_and_producers_saved_on_a_disk_that_cannot_be_read() {
         (call.op == Op::Read).then(|| Fault::Fail(std::io::Error::other("a bad sector")))
     })));
     let config = protocol::metadata::image::MetadataImage::default().topic_config(AT.topic);
-    trio.with(1, |p, now, out| p.retain(&config, 1_000, now, out));
+    trio.with(1, |p, now, out| p.retain(&config, ExpiryTime::exactly(1_000), now, out));
     for upto in [3, 8] {
         trio.with(1, |p, now, out| p.step(Input::Retain { upto }, now, out));
         trio.become_idle();

@@ -153,7 +153,7 @@ fn a_transaction_that_nobody_ends_is_reported() {
     let stalled = |trio: &mut Trio| {
         [1, 2].map(|id| {
             trio.with(id, |p, now, out| {
-                p.retain(&config, 0, now, out);
+                p.retain(&config, ExpiryTime::exactly(0), now, out);
                 p.count().stalled
             })
         })

@@ -38,14 +38,14 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     fn compact_next(&mut self, now: Now) {
-        let wall_ms = self.believed_ms(now);
+        let time = self.expiry_time(now);
         while self.compactions.running.is_none()
             && let Some(at) = self.compactions.due.pop_front()
         {
             let (config, Some(partition)) = (self.image.topic_config(at.topic), self.partitions.get_mut(&at)) else {
                 continue;
             };
-            if let Some(compaction) = partition.begin_compaction(&config, wall_ms, now, &mut self.io) {
+            if let Some(compaction) = partition.begin_compaction(&config, time, now, &mut self.io) {
                 self.compactions.running = Some(partition.instance());
                 self.io.compact(partition.instance(), compaction);
             }

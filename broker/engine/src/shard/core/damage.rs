@@ -174,7 +174,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     fn settle_last_writes(&mut self) -> Result<(), LogError> {
         let writes = &mut self.damaged.last_writes;
         while let Some(index) = writes.iter().position(|write| write.fate != Fate::Undecided) {
-            match writes[index].settle(&self.data, self.io.wall_ms()) {
+            match writes[index].settle(&self.data, self.io.arrival().latest) {
                 Err(error) if error.shortage().is_some() => break,
                 other => other?,
             }

@@ -40,6 +40,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             self.data.journal().keep_file_list();
         }
         self.note_purges(&change.purged);
+        self.housekeeping.clock.take(image.cluster.clock.as_ref(), now.at);
         self.image = image;
         self.purge_returned_topics(now);
         let scope = if self.planned && !concerns_all { Scope::Touched(&change.delta) } else { Scope::Everything };

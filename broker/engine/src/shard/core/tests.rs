@@ -27,6 +27,7 @@ use protocol::metadata::record::{
     Assignment, ConfigSet, Fact, LeaderChange, PartitionChange, PartitionsChanged, PartitionsCreated, TopicCreated,
     TopicDeleted, TopicUndeleted,
 };
+use protocol::metadata::time::ClockReading;
 use std::path::Path;
 use transport::clock;
 use uuid::Uuid;
@@ -217,9 +218,18 @@ fn retention_does_not_go_by_a_clock_that_is_ahead_of_the_controllers_from_the_st
     let (mut core, day) = (core(&MemStorage::new()), 86_400_000);
     let own = clock::wall_ms();
     core.io.ahead_ms = 8 * day;
-    assert!((own - 8 * day..own - 7 * day).contains(&core.believed_ms(NOW)));
+    assert!((own - 8 * day..own - 7 * day).contains(&core.expiry_time(NOW).ms));
     core.io.ahead_ms = 0;
-    assert!(core.believed_ms(NOW) > own - day, "the controller's clock was wrong, and has been corrected");
+    assert!(core.expiry_time(NOW).ms > own - day, "the controller's clock was wrong, and has been corrected");
+}
+
+#[test]
+fn retention_does_not_count_a_leap_of_all_clocks_from_before_this_broker_started() {
+    let (mut core, day) = (core(&MemStorage::new()), 86_400_000_i64);
+    let at_ms = clock::wall_ms() - 8 * day;
+    Arc::make_mut(&mut core.image).cluster.clock = Some(ClockReading { at_ms, gaps: Vec::new() });
+    let time = core.expiry_time(NOW).for_lifetime(7 * day.unsigned_abs());
+    assert!(time <= at_ms + limits::CLOCK_TOLERANCE_MS, "{time}");
 }
 
 #[test]

@@ -70,7 +70,8 @@ fn released<'a>(cx: &Cx<'a>, shared: &Shared, role: &Role) -> Vec<&'a Topic> {
     let mut due = kept(cx.image, cx.link, |topic| topic.deleted_ms().is_some_and(is_over));
     let switched = shared.switches.latest.as_ref().map_or(0, |it| it.report.began_ms.saturating_add(it.report.took_ms));
     // The controller checks a deletion's age again, but not that of the switch.
-    let is_switch_over = switched.saturating_add(grace_ms) <= cx.now.earliest.max(0).unsigned_abs();
+    let reached = cx.now.gaps.time_for(grace_ms, cx.now.earliest);
+    let is_switch_over = switched.saturating_add(grace_ms) <= reached.max(0).unsigned_abs();
     let mut released = match role.mirror().zip(role.catalog()) {
         Some((mirror, catalog)) if cx.link.state.copies() => {
             due.retain(|topic| mirror.following.catalog_terms.selects_topic(&topic.name));

@@ -25,7 +25,7 @@ use super::skips::copied_from;
 use super::switch_progress::awaited;
 use crate::catalog::findings::shown;
 use crate::catalog::{added_topics, suspension};
-use crate::context::{Cx, numbered, seconds, since_wall, topics_of};
+use crate::context::{Cx, numbered, seconds, since_latest, since_wall, topics_of};
 use crate::effects::Now;
 use crate::limits::SILENCE_MS;
 use crate::pending::Pending;
@@ -176,7 +176,7 @@ impl Status<'_> {
         let mut report = SwitchReport { outcomes, step, failure, warnings, ..*stored };
         if !report.has_ended {
             report.step = format!("waiting for {}", awaited(self.shared, self.role, image, link, now));
-            report.took_ms = since_wall(i64::try_from(report.began_ms).unwrap_or(i64::MAX), now);
+            report.took_ms = since_latest(i64::try_from(report.began_ms).unwrap_or(i64::MAX), now);
         }
         Some(report)
     }

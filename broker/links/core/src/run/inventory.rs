@@ -170,8 +170,8 @@ pub(super) struct Inheriting {
     pub(super) delayed: Vec<String>,
     /// The image that the inventory was last compared with.
     compared: Option<BatchNo>,
-    /// When the next wait ends, in ms since 1970. Surveys come often enough to notice that.
-    next_wall: Option<i64>,
+    /// When the next wait ends, in ms since 1970, and its whole length. Surveys come often enough to notice that.
+    next_wall: Option<(i64, Millis)>,
     /// When the last wait began that is not in `ahead`.
     last_since_wall: Option<i64>,
     /// By topic, key and date: when a wait was first seen to lie in the future. It also ends `delete.grace.ms` after that. Its date
@@ -185,8 +185,9 @@ pub(super) struct Inheriting {
 
 impl Inheriting {
     pub(super) fn advance(&mut self, cx: &mut Cx, shared: &Shared) {
-        let has_waited = self.next_wall.is_some_and(|wall| wall <= cx.now.earliest)
-            || self.next_mono.is_some_and(|at| cx.is_due(at));
+        let has_waited =
+            self.next_wall.is_some_and(|(ends, grace_ms)| ends <= cx.now.gaps.time_for(grace_ms, cx.now.earliest))
+                || self.next_mono.is_some_and(|at| cx.is_due(at));
         let is_misdated = self.last_since_wall > Some(cx.now.latest);
         if self.compared.replace(cx.image.batch_no) != Some(cx.image.batch_no) || has_waited || is_misdated {
             self.compare(cx, shared);
@@ -210,6 +211,7 @@ impl Inheriting {
         let keeps_waits =
             shared.switches.latest.as_ref().is_some_and(|switch| switch.report.kind() != SwitchKind::Failover);
         let grace_ms = cx.image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
+        let reached = cx.now.gaps.time_for(grace_ms, cx.now.earliest);
         (self.next_wall, self.next_mono, self.last_since_wall) = (None, None, None);
         let was_ahead = std::mem::take(&mut self.ahead);
         for (id, row) in &mut rows {
@@ -226,9 +228,9 @@ impl Inheriting {
                 self.last_since_wall = self.last_since_wall.max(seen_at.is_none().then_some(wait.since_wall));
                 let ends_mono = seen_at.map(|at| at.saturating_add(grace_ms));
                 let ends = wait.since_wall.saturating_add_unsigned(grace_ms);
-                if ends > cx.now.earliest && ends_mono.is_none_or(|at| !cx.is_due(at)) {
+                if ends > reached && ends_mono.is_none_or(|at| !cx.is_due(at)) {
                     self.next_mono = self.next_mono.into_iter().chain(ends_mono).min();
-                    self.next_wall = Some(self.next_wall.map_or(ends, |other| other.min(ends)));
+                    self.next_wall = Some(self.next_wall.map_or((ends, grace_ms), |other| other.min((ends, grace_ms))));
                 } else if let Some(present) = value_of_link(cx.image, *id, &wait.key) {
                     self.due.insert((*id, wait.key.clone(), present.to_owned()), Some(wait.value.clone()));
                 }

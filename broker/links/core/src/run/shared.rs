@@ -16,7 +16,7 @@ use super::reports::{ReportTimes, date, is_shown};
 use super::surveys::Surveys;
 use super::switches::Switches;
 use super::tombstones::{end_warning, restore_warning};
-use crate::context::{Cx, Moment, since_wall};
+use crate::context::{Cx, Moment, since_latest};
 use crate::effects::Now;
 use crate::grants::Grants;
 use crate::lane::Lane;
@@ -82,7 +82,7 @@ impl Shared {
             self.unheld_since = now.mono;
         }
         if self.memo.turn != link.turn {
-            (self.memo.turn, self.memo.confirmed_wall) = (link.turn, now.wall);
+            (self.memo.turn, self.memo.confirmed_wall) = (link.turn, now.latest);
             // The switch has reported them, and no later source can tell which keys were deleted.
             self.memo.losses.iter_mut().for_each(end_warning);
         }
@@ -119,8 +119,10 @@ impl Shared {
 
     pub(super) fn note_confirmed(&mut self, cx: &mut Cx, asked: Moment) {
         self.confirmed = self.confirmed.max(Some(asked));
-        if since_wall(self.memo.confirmed_wall, cx.now) >= CONFIRMATION_STORED_MS.saturating_add(asked.age(cx.now)) {
-            self.memo.confirmed_wall = cx.now.wall.saturating_sub_unsigned(asked.age(cx.now));
+        // A date that lies in the future is replaced too.
+        if cx.now.latest.abs_diff(self.memo.confirmed_wall) >= CONFIRMATION_STORED_MS.saturating_add(asked.age(cx.now))
+        {
+            self.memo.confirmed_wall = cx.now.latest.saturating_sub_unsigned(asked.age(cx.now));
             self.save_memo(cx);
         }
     }
@@ -162,7 +164,7 @@ impl Shared {
     /// The age of the last stored or confirmed cut. An owner that has not heard of one falls back on what is in its log.
     pub(super) fn unconfirmed_ms(&self, link: &Link, now: Now) -> Option<Millis> {
         let is_silent = link.is_mirrored && self.peer.called_at.is_none();
-        let logged = is_silent.then(|| Moment::of_wall(self.memo.confirmed_wall, now));
+        let logged = is_silent.then(|| Moment::ago(since_latest(self.memo.confirmed_wall, now), now));
         self.confirmed.or(logged).map(|asked| asked.age(now))
     }
 

@@ -10,7 +10,7 @@ use protocol::rpc::pb::links::v1::{PartitionOutcome, SwitchKind, SwitchReport};
 use std::collections::BTreeMap;
 
 use super::trims;
-use crate::context::{Cx, mix, numbered, since_wall, topics_of};
+use crate::context::{Cx, mix, numbered, since_latest, topics_of};
 use crate::limits::OUTCOMES_MAX;
 use crate::store::{Kind, key};
 use crate::stored::{Starts, StoredCut, Switch, Tally};
@@ -72,7 +72,7 @@ impl Switches {
         let Some(mut switch) = self.latest.take_if(|switch| !switch.report.has_ended) else { return };
         let report = &mut switch.report;
         report.has_ended = true;
-        report.took_ms = since_wall(i64::try_from(report.began_ms).unwrap_or(i64::MAX), cx.now);
+        report.took_ms = since_latest(i64::try_from(report.began_ms).unwrap_or(i64::MAX), cx.now);
         (report.turn, report.failure) = (cx.link.turn, failure.unwrap_or_default());
         self.set(cx, switch);
     }
@@ -158,7 +158,7 @@ pub(super) fn new_switch(cx: &mut Cx, kind: SwitchKind, turn: u64) -> Switch {
         id: cx.out.unique(),
         kind: kind.into(),
         turn,
-        began_ms: cx.now.wall.max(0).unsigned_abs(),
+        began_ms: cx.now.latest.max(0).unsigned_abs(),
         is_atomic: kind == SwitchKind::Switchover,
         partitions: topics_of(cx.image, cx.link.id).map(|topic| topic.partitions.len() as u64).sum(),
         ..SwitchReport::default()

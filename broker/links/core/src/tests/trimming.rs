@@ -4,6 +4,7 @@ use protocol::metadata::draft::Fold;
 use protocol::metadata::record::{
     ConfigResource, EpochsRaised, Fact, RaisedEpoch, TopicCreated, TopicLinked, TopicPurged,
 };
+use protocol::metadata::time::{Gap, Gaps};
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Switchover};
 use protocol::rpc::pb::links::v1::{SwitchLinkRequest, SwitchReport};
 
@@ -78,6 +79,18 @@ fn a_shared_clock_that_is_behind_for_a_moment_does_not_shorten_the_wait_of_a_tri
 }
 
 #[test]
+fn a_leap_of_all_clocks_does_not_shorten_the_wait_of_a_trim() {
+    let mut world = waiting();
+    let from_ms = world.wall_origin + world.now.cast_signed();
+    world.wall_origin += 86_400_000;
+    world.gaps = Gaps::of([Gap { from_ms, to_ms: from_ms + 86_400_000 }]);
+    for (passed_ms, start) in [(5_000, 0), (20_000, 10)] {
+        world.run(passed_ms);
+        assert_eq!(world.sites[1].log(orders(0)).start, start);
+    }
+}
+
+#[test]
 fn retention_waits_for_a_mirror_that_is_cut_off_although_a_clock_leaps_ahead() {
     let holds_back = |world: &World| world.sites[0].link().is_some_and(|link| link.holds_back);
     let mut world = World::linked(&terms());
@@ -90,6 +103,21 @@ fn retention_waits_for_a_mirror_that_is_cut_off_although_a_clock_leaps_ahead() {
     world.wall_origin += std::mem::take(&mut world.clock_error_ms);
     world.run(10_000);
     assert!(!holds_back(&world), "that time has really passed");
+}
+
+#[test]
+fn retention_waits_for_a_mirror_that_is_cut_off_although_a_clock_was_behind_at_the_last_cut() {
+    let mut world = World::linked(&terms());
+    world.run(3_000);
+    // Two days pass, of which the coordinators' clocks show two minutes.
+    world.wall_origin += 2 * 86_400_000;
+    world.clock_error_ms = 120_000 - 2 * 86_400_000;
+    world.run(3_000);
+    world.is_disconnected = true;
+    world.run(3_000);
+    world.clock_error_ms = 0;
+    world.run(10_000);
+    assert!(world.sites[0].link().is_some_and(|link| link.holds_back));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::links::{LinkState, Terms};
+use protocol::metadata::time::Gaps;
 use protocol::rpc::links;
 use protocol::rpc::pb::cuts::v1::Cut;
 use protocol::rpc::pb::link::v1::{Identity, PeerRequest, PeerResponse, SyncRequest, SyncResponse};
@@ -50,6 +51,7 @@ pub(super) struct World {
     pub(super) wall_origin: i64,
     /// How far the coordinators' wall clocks are ahead of the right time, ms.
     pub(super) clock_error_ms: i64,
+    pub(super) gaps: Gaps,
     /// How far the controllers' clocks are ahead of the right time, ms.
     pub(super) controller_ahead_ms: i64,
     /// The topics that the last request to Kafka wanted to have read first.
@@ -109,6 +111,7 @@ impl World {
             now: 1_000,
             wall_origin: 1_700_000_000_000,
             clock_error_ms: 0,
+            gaps: Gaps::NONE,
             controller_ahead_ms: 0,
             topics_before: Vec::new(),
             sites: [Site::new(1), Site::new(2)],
@@ -160,7 +163,7 @@ impl World {
         let right = self.wall_origin + self.now as i64;
         let wall = right + self.clock_error_ms;
         let controller = right + self.controller_ahead_ms;
-        Now { mono: self.now, wall, earliest: wall.min(controller), latest: wall.max(controller) }
+        Now { mono: self.now, wall, earliest: wall.min(controller), latest: wall.max(controller), gaps: self.gaps }
     }
 
     fn next(&mut self) -> u64 {
