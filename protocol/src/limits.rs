@@ -182,9 +182,11 @@ pub const FEED_SILENCE_MS: u64 = 1_400;
 
 /// A step of the wall clocks up to which they are believed, ms: far more than the error of NTP plus the delay of the metadata.
 pub const CLOCK_STEP_MS: u64 = 10_000;
-/// Time between two stored readings of the cluster's clock, ms. A restart can delay an expiry by as much, and an idle cluster writes
-/// that often.
+/// Time between two stored readings of the cluster's clock, ms. An idle cluster writes that often.
 pub const CLOCK_READING_INTERVAL_MS: u64 = 600_000;
+/// Age up to which a node believes the wall clocks about a reading that it has not seen being written, ms: the interval, and a minute for
+/// a change of controller. Otherwise each restart and each such change would leave a gap.
+pub const CLOCK_READING_AGE_MS_MAX: u64 = CLOCK_READING_INTERVAL_MS + 60_000;
 /// Gaps in the cluster's time that are told apart. With these, a machine that is switched off every night for years keeps nothing for
 /// more than twice its time in operation.
 pub const CLOCK_GAPS_MAX: usize = 12;

@@ -285,7 +285,7 @@ pub const HEALTH_TOPICS_NAMED_MAX: usize = 20;
 pub const CLOCK_AHEAD_MS_MAX: u64 = 10_000;
 /// Time for which a node's clock helps to tell a leap of all clocks, ms. That of a silent node would deny the leap for good.
 pub const CLOCK_HEARD_MS_MAX: Millis = 60_000;
-/// Health notes a gap in the cluster's time from this length on, ms: more than restarts and changes of the controller leave.
+/// Health notes a gap in the cluster's time from this length on, ms: a shorter one hardly delays anything.
 pub const GAP_NOTED_MS_MIN: i64 = 3_600_000;
 /// How long it does so, ms.
 pub const GAP_SHOWN_MS: i64 = 86_400_000;

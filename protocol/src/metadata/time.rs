@@ -9,7 +9,7 @@
 
 use super::legality::{Verdict, ensure};
 use crate::ids::Millis;
-use crate::limits::{CLOCK_GAPS_MAX, CLOCK_READING_INTERVAL_MS, CLOCK_STEP_MS};
+use crate::limits::{CLOCK_GAPS_MAX, CLOCK_READING_AGE_MS_MAX, CLOCK_READING_INTERVAL_MS, CLOCK_STEP_MS};
 
 /// A stretch of wall time that nobody has seen pass, in ms since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,15 +149,20 @@ pub struct ClusterClock {
     followed: Option<(Anchor, Gaps)>,
     /// The wall clocks have leapt since the stored reading.
     has_leapt: bool,
+    /// This process has not seen the stored reading being written, and has not compared it with the wall clocks yet.
+    is_age_unknown: bool,
 }
 
 impl ClusterClock {
-    /// Goes on from the image's reading, if that is new. Nobody knows how long ago it was written, so that time may become a gap.
+    /// Goes on from the image's reading, if that is new.
     pub fn take(&mut self, stored: Option<&ClockReading>, mono: Millis) {
         let known = self.stored.as_ref().map(|(known, _)| known);
         let Some(reading) = stored.filter(|reading| known != Some(*reading)) else { return };
         let followed = (Anchor { wall_ms: reading.at_ms, mono }, Gaps::of(reading.gaps.iter().copied()));
-        *self = Self { stored: Some((reading.clone(), mono)), followed: Some(followed), has_leapt: false };
+        let is_age_unknown =
+            self.is_age_unknown || self.time(mono).is_none_or(|time| time.abs_diff(reading.at_ms) > CLOCK_STEP_MS);
+        *self =
+            Self { stored: Some((reading.clone(), mono)), followed: Some(followed), has_leapt: false, is_age_unknown };
     }
 
     /// Compares the wall time, which lies between these bounds, with the monotonic clock. While one bound is as expected, nothing has
@@ -167,6 +172,11 @@ impl ClusterClock {
         let (anchor, gaps) = self.followed.get_or_insert((Anchor { wall_ms: latest, mono }, Gaps::NONE));
         let expected = anchor.time(mono);
         let wall_ms = expected.max(earliest).min(latest);
+        let ordinary = expected..=expected.saturating_add_unsigned(CLOCK_READING_AGE_MS_MAX);
+        if std::mem::take(&mut self.is_age_unknown) && ordinary.contains(&wall_ms) {
+            *anchor = Anchor { wall_ms, mono };
+            return;
+        }
         if wall_ms.abs_diff(expected) <= CLOCK_STEP_MS {
             return;
         }
@@ -194,11 +204,12 @@ impl ClusterClock {
 
     /// The reading to store, if one is due. Call it after [`Self::follow`] with the same arguments.
     pub fn reading_due(&self, earliest: i64, latest: i64, mono: Millis) -> Option<ClockReading> {
-        let is_fresh = |(_, seen): &(ClockReading, Millis)| mono.saturating_sub(*seen) < CLOCK_READING_INTERVAL_MS;
+        let time = self.time(mono)?;
+        let is_fresh = |(stored, _): &(ClockReading, Millis)| time.abs_diff(stored.at_ms) < CLOCK_READING_INTERVAL_MS;
         if !self.has_leapt && self.stored.as_ref().is_some_and(is_fresh) {
             return None;
         }
-        let at_ms = self.time(mono)?.max(earliest).min(latest);
+        let at_ms = time.max(earliest).min(latest);
         let gaps = self.gaps();
         Some(ClockReading { at_ms, gaps: gaps.before(at_ms).collect() })
     }
@@ -210,7 +221,8 @@ mod tests {
     use crate::testing::Rng;
 
     const BEGIN: i64 = 1_800_000_000_000;
-    const HOUR: i64 = 3_600_000;
+    const MINUTE: i64 = 60_000;
+    const HOUR: i64 = 60 * MINUTE;
     const DAY: i64 = 24 * HOUR;
 
     /// A cluster on one machine.
@@ -277,6 +289,28 @@ mod tests {
         machine.leap(30 * DAY, true);
         machine.run(HOUR);
         assert_eq!(machine.age(date), 2 * HOUR);
+    }
+
+    #[test]
+    fn restarts_and_changes_of_controller_leave_no_gap() {
+        let mut machine = Machine::new();
+        for minutes in 0..30 {
+            (0..minutes).for_each(|_| machine.run(MINUTE));
+            machine.leap(MINUTE / 2, true);
+            assert_eq!(machine.clock.gaps(), Gaps::NONE, "after {minutes} minutes");
+        }
+    }
+
+    #[test]
+    fn a_short_leap_is_noticed_unless_it_falls_into_a_restart() {
+        let mut machine = Machine::new();
+        machine.leap(MINUTE, true);
+        machine.leap(MINUTE, false);
+        assert_eq!(machine.age(BEGIN), MINUTE);
+        machine.leap(MINUTE, false);
+        assert_eq!(machine.age(BEGIN), MINUTE, "nor is one believed that follows a new reading");
+        machine.leap(12 * MINUTE, true);
+        assert_eq!(machine.age(BEGIN), MINUTE);
     }
 
     #[test]
