@@ -7,6 +7,7 @@
 //! Never: tells a leap from a time in which the cluster was switched off. Both look the same from inside.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use super::cluster::ClusterImage;
 use super::legality::{Verdict, ensure};
 use crate::ids::Millis;
 use crate::limits::{CLOCK_GAPS_MAX, CLOCK_READING_AGE_MS_MAX, CLOCK_READING_INTERVAL_MS, CLOCK_STEP_MS};
@@ -51,6 +52,18 @@ impl ClockReading {
         let is_ordered = std::iter::once(0).chain(bounds).chain([self.at_ms]).is_sorted();
         ensure(is_ordered && self.gaps.len() <= CLOCK_GAPS_MAX, || {
             format!("a clock reading with {} gaps: too many, or out of order", self.gaps.len())
+        })
+    }
+}
+
+impl ClusterImage {
+    /// When something expires that lasts so long from this date, unless another gap follows. In ms since 1970.
+    pub fn expiry_of(&self, date_ms: u64, lifetime_ms: Millis) -> u64 {
+        let gaps = self.clock.iter().flat_map(|reading| &reading.gaps);
+        gaps.fold(date_ms.saturating_add(lifetime_ms), |end_ms, gap| {
+            let from_ms = gap.from_ms.unsigned_abs().max(date_ms);
+            let skipped_ms = if from_ms < end_ms { gap.to_ms.unsigned_abs().saturating_sub(from_ms) } else { 0 };
+            end_ms.saturating_add(skipped_ms)
         })
     }
 }
@@ -311,6 +324,15 @@ mod tests {
         assert_eq!(machine.age(BEGIN), MINUTE, "nor is one believed that follows a new reading");
         machine.leap(12 * MINUTE, true);
         assert_eq!(machine.age(BEGIN), MINUTE);
+    }
+
+    #[test]
+    fn an_expiry_is_announced_for_when_the_age_is_reached() {
+        let gaps = vec![Gap { from_ms: 10, to_ms: 30 }, Gap { from_ms: 40, to_ms: 100 }];
+        let cluster = ClusterImage { clock: Some(ClockReading { at_ms: 100, gaps }), ..ClusterImage::default() };
+        for (date_ms, lifetime_ms, end_ms) in [(0, 10, 10), (0, 15, 35), (0, 25, 105), (20, 5, 35), (100, 5, 105)] {
+            assert_eq!(cluster.expiry_of(date_ms, lifetime_ms), end_ms, "{date_ms}, {lifetime_ms}");
+        }
     }
 
     #[test]

@@ -41,7 +41,7 @@ pub fn describe_topic(image: &MetadataImage, topic: &Topic, with_partitions: boo
 /// Until when a deleted topic can be restored, ms since 1970. 0: it is live, or its data are gone.
 fn restorable_until(image: &MetadataImage, topic: &Topic) -> Millis {
     let grace = image.config_number::<Millis>(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(0);
-    topic.deleted_ms().filter(|_| topic.is_restorable()).map_or(0, |at_ms| at_ms.saturating_add(grace))
+    topic.deleted_ms().filter(|_| topic.is_restorable()).map_or(0, |at_ms| image.cluster.expiry_of(at_ms, grace))
 }
 
 /// The state of every partition of a topic.

@@ -99,7 +99,7 @@ fn consequences(
         new.filter(|_| new < old)
     };
     if let Some(grace_ms) = lowered("delete.grace.ms") {
-        let is_over = |deleted_ms: u64| deleted_ms.saturating_add(grace_ms) <= wall_ms;
+        let is_over = |deleted_ms: u64| image.cluster.expiry_of(deleted_ms, grace_ms) <= wall_ms;
         let purged =
             image.topics.deleted().filter(|topic| topic.is_restorable() && topic.deleted_ms().is_some_and(is_over));
         found.purged = purged.map(|topic| topic.name.clone()).collect();
@@ -168,6 +168,7 @@ mod tests {
     use super::*;
     use broker_engine::testing::{at, image};
     use protocol::metadata::record::TopicDeleted;
+    use protocol::metadata::time::{ClockReading, Gap};
     use protocol::rpc::pb::admin::v1::ConfigEntry;
 
     const WEEK: Option<u64> = Some(604_800_000);
@@ -221,5 +222,17 @@ mod tests {
         let purged = |text| consequences(&image, BrokerId(1), &change("", text), 9_000).expect("legal").purged;
         assert_eq!(purged("delete.grace.ms=8000"), ["t10"]);
         assert!(purged("delete.grace.ms=8001").is_empty());
+    }
+
+    #[test]
+    fn an_outage_postpones_the_purge_that_the_preview_and_the_list_announce() {
+        let (mut image, topic) = (image(), at(10, 0).topic);
+        image.fold(&Fact::TopicDeleted(TopicDeleted { topic, at_ms: 1_000 }));
+        image.cluster.clock = Some(ClockReading { at_ms: 9_000, gaps: vec![Gap { from_ms: 2_000, to_ms: 8_000 }] });
+        let purged = |text| consequences(&image, BrokerId(1), &change("", text), 9_000).expect("legal").purged;
+        assert_eq!(purged("delete.grace.ms=2000"), ["t10"]);
+        assert!(purged("delete.grace.ms=2001").is_empty());
+        let listed = protocol::rpc::topics::describe_topic(&image, image.topics.get(topic).expect("it is kept"), false);
+        assert_eq!(listed.restorable_until_ms, 7_000 + 86_400_000);
     }
 }
