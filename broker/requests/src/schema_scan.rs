@@ -11,6 +11,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::recovery::epoch_floor;
+use protocol::metadata::time::Gaps;
 use protocol::metadata::topics::Topic;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -300,10 +301,11 @@ impl Scan {
 
     /// Begins the refusal of skipped ids if the skip record has just been found, and is recent by one of the clocks that may be
     /// right. From then on, no wall clock ends or renews it.
-    pub(crate) fn begin_refusal(&mut self, time: WallTime, now: Millis) {
+    pub(crate) fn begin_refusal(&mut self, time: WallTime, gaps: &Gaps, now: Millis) {
         let Found::SkipRecord { at_ms, .. } = self.found else { return };
+        let earliest = gaps.time_for(SCHEMA_IDS_REFUSED_MS, time.earliest);
         let recent =
-            [time.ms, time.earliest, time.latest].into_iter().filter(|ms| ms.abs_diff(at_ms) < SCHEMA_IDS_REFUSED_MS);
+            [time.ms, earliest, time.latest].into_iter().filter(|ms| ms.abs_diff(at_ms) < SCHEMA_IDS_REFUSED_MS);
         let age_ms = recent.min().map(|ms| ms.max(at_ms).abs_diff(at_ms));
         self.refused_until = age_ms.map_or(0, |age_ms| now + (SCHEMA_IDS_REFUSED_MS - age_ms));
     }
@@ -344,6 +346,7 @@ impl Scan {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use protocol::metadata::time::Gap;
 
     /// A million seconds into 2026.
     const NOW: i64 = (CLOCK_ORIGIN + 1_000_000) * 1_000;
@@ -386,7 +389,7 @@ mod tests {
 
     fn found_at(time: WallTime) -> Scan {
         let mut scan = read(&[(0, schema(7)), (5, skip_record("", 1_000_000, NOW).expect("it is small"))]);
-        scan.begin_refusal(time, 0);
+        scan.begin_refusal(time, &Gaps::NONE, 0);
         scan
     }
 
@@ -399,6 +402,14 @@ mod tests {
                 assert_eq!(times.map(|now| scan.is_wary(now)), [true, true, false, false], "{ms}, {other}");
             }
         }
+    }
+
+    #[test]
+    fn a_leap_of_all_clocks_does_not_shorten_the_refusal_of_skipped_ids() {
+        let gap = Gap { from_ms: NOW + 1_000, to_ms: NOW + 3_600_000 };
+        let mut scan = found_at(WallTime::exactly(gap.to_ms));
+        scan.begin_refusal(WallTime::exactly(gap.to_ms), &Gaps::of([gap]), 0);
+        assert!(scan.is_wary(SCHEMA_IDS_REFUSED_MS - 1_001) && !scan.is_wary(SCHEMA_IDS_REFUSED_MS - 1_000));
     }
 
     #[test]

@@ -241,6 +241,18 @@ mod tests {
     }
 
     #[test]
+    fn a_recovery_is_not_dated_before_the_last_reading_of_the_clock() {
+        let clock = Some(crate::metadata::time::ClockReading { at_ms: 500, gaps: Vec::new() });
+        let cluster = ClusterImage { incarnation: 1, metadata_version: 9, clock, ..ClusterImage::default() };
+        let old = MetadataImage { cluster, ..MetadataImage::default() };
+        for (at_ms, expected) in [(300, 500), (700, 700)] {
+            let mut first = begin_again(&old, next_incarnation(1, 7), 3);
+            first.cluster.date_recovery(at_ms);
+            assert_eq!(first.cluster.lossy_at_ms, Some(expected));
+        }
+    }
+
+    #[test]
     fn the_first_image_keeps_what_was_agreed_and_reuses_no_epoch() {
         let old = applied(&MetadataImage::default(), &FactGen::history(7, 400)).0;
         assert!(old.topics.iter().any(|t| !t.partitions.is_empty()) && old.brokers.iter().any(|b| !b.is_fenced()));

@@ -18,7 +18,7 @@ use transport::{clock, machine};
 
 use crate::context::{Scans, stopping};
 use crate::fetch::{Fetch, FetchPartition, fetch};
-use crate::limits::{SCHEMA_CONTEXTS_MAX, SCHEMA_IDS_REFUSED_MS, SCHEMA_SKIP_MS, SCHEMA_SKIP_RETRY_MS};
+use crate::limits::{SCHEMA_CONTEXTS_MAX, SCHEMA_SKIP_MS, SCHEMA_SKIP_RETRY_MS};
 use crate::produce::{self, Acks, Examined, Produce, ProduceReply};
 use crate::schema_scan::{self, Scan, Term};
 use crate::{Caller, Context};
@@ -225,9 +225,8 @@ async fn read_on(context: &Context, scan: &mut Scan) -> Result<(), ApiError> {
     while scan.next < end && !scan.is_done() {
         let (batches, before) = (read(context, at, epoch, scan.next).await?, scan.clone());
         *scan = machine::blocking(move || before.after(&batches)).await.map_err(|_| stopping())??;
-        let (mut time, gaps) = context.wall.time_for_expiry(&context.images.load());
-        time.earliest = gaps.time_for(SCHEMA_IDS_REFUSED_MS, time.earliest);
-        scan.begin_refusal(time, clock::now());
+        let (time, gaps) = context.wall.time_for_expiry(&context.images.load());
+        scan.begin_refusal(time, &gaps, clock::now());
     }
     Ok(())
 }

@@ -187,6 +187,20 @@ fn a_clock_that_leaps_ahead_after_a_failover_leaves_the_time_to_restore_a_delete
 }
 
 #[test]
+fn a_clock_that_is_behind_at_a_failover_leaves_the_time_to_restore_a_deleted_copy() {
+    let mut world = deleted();
+    world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "10000");
+    restore_unheard(&mut world);
+    world.clock_error_ms = -86_400_000;
+    world.switch(1, Failover).unwrap();
+    world.run(5_000);
+    world.clock_error_ms = 0;
+    world.run(4_000);
+    assert!(is_kept(&world));
+    world.run_until(5_000, |world| !is_kept(world));
+}
+
+#[test]
 fn a_copy_that_was_discarded_for_room_is_reported_while_the_owner_can_restore_it() {
     let mut world = deleted();
     world.sites[1].cluster.apply(Fact::TopicDiscarded(TopicDiscarded { topic: id(1) }));
