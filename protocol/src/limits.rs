@@ -187,6 +187,6 @@ pub const CLOCK_READING_INTERVAL_MS: u64 = 600_000;
 /// Age up to which a node believes the wall clocks about a reading that it has not seen being written, ms: the interval, and a minute for
 /// a change of controller. Otherwise each restart and each such change would leave a gap.
 pub const CLOCK_READING_AGE_MS_MAX: u64 = CLOCK_READING_INTERVAL_MS + 60_000;
-/// Gaps in the cluster's time that are told apart. With these, a machine that is switched off every night for years keeps nothing for
+/// Gaps in the cluster's time that are told apart. With these, a machine that is switched off every night for years keeps nothing for much
 /// more than twice its time in operation.
 pub const CLOCK_GAPS_MAX: usize = 12;
