@@ -107,7 +107,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let exit = match &error {
             Error::Config(_) => Exit::Usage,
-            Error::Unreachable { .. } | Error::Timeout { .. } => Exit::Unreachable,
+            Error::Unreachable { .. } | Error::Timeout { .. } | Error::HomeUnknown { .. } => Exit::Unreachable,
             Error::Refused { error, .. } => exit_of(error.code),
             _ => Exit::Other,
         };

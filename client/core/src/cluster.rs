@@ -8,9 +8,9 @@ use crate::config::ClientConfig;
 use crate::error::{Effect, Error};
 use crate::limits;
 use crate::nodes::{Node, Nodes};
-use crate::routes::{ClusterNo, FIRST, Routes};
+use crate::routes::{ClusterNo, FIRST, Home, Routes};
 use crate::routing::{Routing, RoutingError, TopicInfo, cluster_of};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::{Mutex, RwLock};
 use protocol::error::{ApiError, ErrorCode, Hint};
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     fn with_routes(config: ClientConfig, mut routes: Routes) -> Self {
-        routes.bootstrap.clone_from(&config.bootstrap);
+        routes.home = Home::among(&config.bootstrap);
         if let Some(home) = config.home_cluster {
             routes.set_home(home);
         }
@@ -203,8 +203,8 @@ impl Cluster {
                 Some(topic) = self.once_known(name) => return Ok(topic),
                 outcome = self.refresh_for(name, place) => outcome,
             };
-            // The caller needs the rest of its time to use the topic.
-            let outcome = self.choose_namesake(name, start + within_ms / 2).await.and(outcome);
+            let left_ms = (start + within_ms).saturating_sub(self.0.clock.now());
+            let outcome = self.place_at_home(name, left_ms).await.and(outcome);
             if let Some(topic) = self.routes().topic(name) {
                 return Ok(topic.clone());
             }
@@ -275,115 +275,57 @@ impl Cluster {
         }
     }
 
-    /// Refuses a group's topics if one has a namesake in another cluster of the bootstrap addresses. Its members would join either
-    /// cluster's group. Topics that are missing or cannot be looked up now do not keep a member from joining.
-    pub(crate) async fn refuse_namesakes(&self, names: &[String]) -> Result<(), Error> {
-        if self.routes().has_home() {
-            return Ok(());
-        }
-        self.find_brokers().await;
-        if self.routes().possible_peers().is_empty() {
-            return Ok(());
-        }
-        let within_ms = self.0.config.request_timeout_ms.min(2 * limits::ROUTING_TIMEOUT_MS);
-        let found = join_all(names.iter().map(|name| self.topic(name, within_ms))).await;
-        let mut errors = found.into_iter().filter_map(Result::err);
-        errors.find(|error| matches!(error, Error::AmbiguousTopic { .. })).map_or(Ok(()), Err)
-    }
-
-    /// Looks up a group's topics before a link can lead the member to their namesakes, since it may not be given all of them until
-    /// then. It does not wait for a topic that is missing, and reports no failure: later refreshes ask for these names too.
-    pub(crate) async fn place_topics(&self, names: &[String]) {
+    /// Looks up a group's topics, and refuses those that need `home.cluster`: in the wrong cluster, the member would take partitions
+    /// from another group of its name. Topics that are missing or cannot be looked up now do not keep it from joining, since later
+    /// refreshes ask for these names too.
+    pub(crate) async fn place_topics(&self, names: &[String]) -> Result<(), Error> {
         let routes = self.routes();
         if routes.has_home() || names.iter().all(|name| routes.topic(name).is_some()) {
-            return;
+            return Ok(());
         }
         let now = self.0.clock.now();
         self.0.topics.lock().extend(names.iter().map(|name| (name.clone(), now)));
         tokio::time::timeout(self.routing_timeout(), self.refresh()).await.ok();
-    }
-
-    /// Refuses an admin's change of a topic that has a namesake in another cluster of the bootstrap addresses. Silence refuses nothing.
-    /// The answers are not kept, because an admin that knows the brokers tries their advertised addresses first, and may reach none.
-    pub(crate) async fn refuse_namesake_afresh(&self, name: &str, deadline: Millis) -> Result<(), Error> {
-        let config = &self.0.config;
-        if config.home_cluster.is_some() || self.routes().lists_one_cluster() {
-            return Ok(());
+        for name in names {
+            self.place_at_home(name, self.0.config.request_timeout_ms).await?;
         }
-        let request = RoutingRequest { topics: vec![name.to_owned()], ..RoutingRequest::default() };
-        let asked = tokio::time::timeout_at(self.0.clock.instant(deadline), self.ask_any(request, Node::routing));
-        let Ok(Ok((_, answer))) = asked.await else { return Ok(()) };
-        let mut routes = Routes::new();
-        routes.bootstrap.clone_from(&config.bootstrap);
-        if routes.apply(answer).is_err() || !routes.may_have_namesake(name) {
-            return Ok(());
-        }
-        self.check_namesakes(&routes, name, deadline).await
-    }
-
-    /// Finds out whose topic in no link a new name means, from the answers that come before the deadline.
-    async fn choose_namesake(&self, name: &str, deadline: Millis) -> Result<(), Error> {
-        let routes = self.routes();
-        if !routes.may_have_namesake(name) {
-            return Ok(());
-        }
-        let (checked, prefers_first) =
-            tokio::join!(self.check_namesakes(&routes, name, deadline), self.prefers_first(name, deadline));
-        checked?;
-        self.edit_routes(|routes| routes.choose_namesake(name, prefers_first));
         Ok(())
     }
 
-    /// Asks the bootstrap addresses that may be another cluster's, except those that have failed lately and would delay each new
-    /// topic. The answers are not merged, because they could lead a reader away from its mirror.
-    async fn check_namesakes(&self, routes: &Routes, name: &str, deadline: Millis) -> Result<(), Error> {
-        let now = self.0.clock.now();
+    /// If a new name is that of a topic in no link, uses the home's, or says why there is no home.
+    async fn place_at_home(&self, name: &str, within_ms: u64) -> Result<(), Error> {
+        if self.routes().is_new_and_unlinked(name) {
+            self.find_home(within_ms).await;
+            self.edit_routes(|routes| routes.settle_at_home(name));
+        }
+        self.routes().check_home(name)
+    }
+
+    /// Asks the bootstrap addresses whose cluster is not known, and leaves the caller at least half of its time. The answers are not
+    /// merged: they could lead a reader away from its mirror, or an admin to advertised addresses that it cannot reach.
+    pub(crate) async fn find_home(&self, within_ms: u64) {
+        let deadline = self.0.clock.instant(self.0.clock.now() + limits::ROUTING_TIMEOUT_MS.min(within_ms / 2));
+        let unheard: Vec<Endpoint> = self.routes().home.unheard().cloned().collect();
         let mut calls = FuturesUnordered::new();
-        for address in routes.possible_peers() {
-            let failed = self.0.failed.lock().get(&address).copied();
-            if failed.is_some_and(|at| now.saturating_sub(at) < self.0.config.metadata_max_age_ms) {
-                continue;
-            }
+        for address in unheard {
+            // The next request meets the cause of this failure, and reports it.
             let Ok(node) = self.0.nodes.node(&address) else { continue };
-            let request = RoutingRequest { topics: vec![name.to_owned()], ..RoutingRequest::default() };
-            let (cluster, answer) = (self.clone(), node.routing(request, self.routing_timeout()));
-            // A task notes the silence even if the caller has given up, so that its next attempt does not wait again.
+            let (cluster, answer) = (self.clone(), node.routing(RoutingRequest::default(), self.routing_timeout()));
+            // A task, so that an answer counts even if the caller has given up.
             calls.push(tokio::spawn(async move {
                 let answer = answer.await;
                 cluster.record_outcome(&address, answer.as_ref().err());
-                answer
+                if let Ok(answer) = answer {
+                    cluster.edit_routes(|routes| routes.home.hear(Some(&address), &answer));
+                }
             }));
         }
-        let (mut heard, deadline) = (Vec::new(), self.0.clock.instant(deadline));
-        while let Ok(Some(Ok(answer))) = tokio::time::timeout_at(deadline, calls.next()).await {
-            let mut theirs = Routing::default();
-            if answer.is_ok_and(|answer| theirs.update(answer).is_ok()) {
-                heard.push(theirs);
-                routes.check_namesakes(name, &heard)?;
+        while self.routes().home.is_open() {
+            if !matches!(tokio::time::timeout_at(deadline, calls.next()).await, Ok(Some(_))) {
+                self.edit_routes(|routes| routes.home.note_silence());
+                break;
             }
         }
-        Ok(())
-    }
-
-    /// Asks the first cluster about a topic in no link. Which topic is meant must not depend on whether the client has used a linked
-    /// one before it. But the first cluster may be lost, and the survivor's topics have to work then.
-    async fn prefers_first(&self, name: &str, deadline: Millis) -> bool {
-        self.routes().was_led_away()
-            && match tokio::time::timeout_at(self.0.clock.instant(deadline), self.refresh_all(FIRST)).await {
-                Ok(Ok(())) => true,
-                // The bootstrap addresses lead to another cluster now.
-                Ok(Err(Error::OtherCluster { .. })) => false,
-                _ if self.routes().cluster(FIRST).topic(name).is_some() => true,
-                outcome => {
-                    tracing::warn!(
-                        target: LOG_TARGET,
-                        topic = name,
-                        ?outcome,
-                        "cannot ask the bootstrap addresses about a topic in no link; using that of the cluster that the client has moved to"
-                    );
-                    false
-                }
-            }
     }
 
     /// Waits until the answer of any cluster has made a topic known.

@@ -92,13 +92,20 @@ pub enum Error {
         topics.join(", ")
     )]
     SpansClusters { kind: &'static str, name: String, cluster: Uuid, topics: Vec<String> },
-    /// The bootstrap addresses lead to two clusters that each have a topic of this name, and no link says which one is meant.
+    /// The client has met two clusters, and neither a link nor `home.cluster` says whose topic of this name is meant.
     #[error(
-        "topic {topic} is in no link, and clusters {} and {} each have one; set home.cluster to the one that you mean, or list only its addresses",
+        "topic {topic} may be that of cluster {} or of cluster {}; set home.cluster to the one that you mean, or list only its addresses",
         clusters[0],
         clusters[1]
     )]
     AmbiguousTopic { topic: String, clusters: [Uuid; 2] },
+    /// Some bootstrap addresses are silent, and may be those of a link's other end. Until they answer, only `home.cluster` can say whose
+    /// topic of this name is meant.
+    #[error(
+        "topic {topic} may be that of another cluster, because this one has a link and does not advertise {}, where no broker answers; set home.cluster to the cluster that you mean, or list only addresses that it advertises",
+        silent.join(", ")
+    )]
+    HomeUnknown { topic: String, silent: Vec<String> },
     /// A node's answer does not follow the protocol.
     #[error("{node} sent an invalid answer to {request}: {what}")]
     Malformed { request: &'static str, node: String, what: String },
@@ -158,7 +165,10 @@ impl Error {
     pub fn is_retriable(&self) -> bool {
         match self {
             Error::Refused { error, .. } => error.code.next() != Next::GiveUp,
-            Error::Unreachable { .. } | Error::Timeout { .. } | Error::BufferFull { .. } => true,
+            Error::Unreachable { .. }
+            | Error::Timeout { .. }
+            | Error::BufferFull { .. }
+            | Error::HomeUnknown { .. } => true,
             _ => false,
         }
     }

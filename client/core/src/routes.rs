@@ -9,11 +9,14 @@
 //!   a topic of the group has followed the group's link, or the last of the topics that it follows has left.
 //! * A linked group moves in the same step as its topic, so offsets of the new owner's records are never sent to the former one.
 //! * A group or a transactional id is never sought at an owner whose turn is known to be over.
-//! * With `home.cluster`, a new name stands for a topic in no link only in that cluster, whether it answers or not.
+//! * A new name stands for a topic in no link only in the client's home, whether that answers or not.
 //! * An admin is stationary: it knows one cluster, and so do the readers and writers that share its routes.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod home;
 mod namesakes;
+
+pub(crate) use home::Home;
 
 use crate::error::Error;
 use crate::limits::{CLUSTERS_MAX, DELETED_LINKS_MAX};
@@ -55,14 +58,16 @@ pub(crate) struct Routes {
     pub(crate) group_topics: BTreeSet<String>,
     /// Empty if the client has none.
     pub(crate) transactional_id: String,
-    pub(crate) bootstrap: Vec<Endpoint>,
+    /// Whether the first cluster is the home.
+    pub(crate) home: Home,
+    /// Whether `home.cluster` names it.
     has_home: bool,
     is_stationary: bool,
 }
 
 impl Routes {
     pub(crate) fn new() -> Self {
-        let (places, turns, group, group_topics, transactional_id, bootstrap) = Default::default();
+        let (places, turns, group, group_topics, transactional_id, home) = Default::default();
         let clusters = vec![Arc::default()];
         let (has_home, is_stationary) = (false, false);
         Self {
@@ -73,7 +78,7 @@ impl Routes {
             group,
             group_topics,
             transactional_id,
-            bootstrap,
+            home,
             has_home,
             is_stationary,
         }
@@ -87,6 +92,7 @@ impl Routes {
     /// Names the first cluster, before any has answered.
     pub(crate) fn set_home(&mut self, cluster: Uuid) {
         (self.clusters[FIRST], self.has_home) = (Arc::new(Routing::named(cluster)), true);
+        self.home = Home::default();
     }
 
     /// Names the client's group, and forgets which link had the one before. Returns whether the clusters have to be asked again.
@@ -232,6 +238,7 @@ impl Routes {
     /// Merges the answer of any cluster, and moves the topics that it has taken over. Returns that cluster.
     pub(crate) fn apply(&mut self, answer: RoutingResponse) -> Result<ClusterNo, RoutingError> {
         let number = self.number_of(cluster_of(&answer)?);
+        self.home.hear(None, &answer);
         let names: Vec<String> = answer.topics.iter().map(|topic| topic.name.clone()).collect();
         let mut theirs = self.clusters.get(number).map(|known| Routing::clone(known)).unwrap_or_default();
         theirs.update(answer)?;
@@ -312,9 +319,9 @@ impl Routes {
 
     /// The main cluster has no topic of this new name. Takes that of the first other cluster that has one, unless that may be the copy
     /// of a topic which the main cluster has deleted. Once their link is gone, nothing tells such a copy from a local topic. So a
-    /// local topic is taken only from the first cluster, where the client would have found it before it moved on.
+    /// local topic is taken only from the home, where the client would have found it before it moved on.
     pub(crate) fn look_elsewhere(&mut self, name: &str) {
-        let has_local_topics = |cluster| cluster == FIRST && self.has_kept_its_links(FIRST);
+        let has_local_topics = |cluster| cluster == FIRST && self.home.is_known() && self.has_kept_its_links(FIRST);
         let found = (0..self.clusters.len()).find(|&cluster| {
             let claim = self.clusters[cluster].topic(name).map(|topic| topic.claim);
             claim.is_some_and(|claim| claim.is_owner || (claim.turn == 0 && has_local_topics(cluster)))
@@ -355,25 +362,31 @@ impl Routes {
         let is_former_owner = theirs.links.iter().any(|(link, end)| self.is_over(link, end.claim));
         // Release 0.3 names no links, so one side's word is enough.
         let may_be_linked = !(main.links.is_empty() && theirs.links.is_empty());
-        theirs.cluster_id() == main.cluster_id() || (may_be_linked && !is_former_owner && !self.is_stationary)
+        let may_be_owner = may_be_linked && !is_former_owner && self.may_inherit_coordinator(theirs.cluster_id());
+        theirs.cluster_id() == main.cluster_id() || (may_be_owner && !self.is_stationary)
+    }
+
+    /// Whether this cluster is the peer of the link that has the group or the transactional id, if the main cluster has named one.
+    fn may_inherit_coordinator(&self, cluster: Option<Uuid>) -> bool {
+        self.clusters[self.main].links.values().filter(|end| end.has_coordinator()).all(|end| end.peer == cluster)
     }
 
     /// Whether the cluster of this answer may be the owner that the main one has not named when it refused the coordinator's work.
-    /// It has to be the peer of a mirrored link: of that with the transactional id or the group's topics, if there is one.
+    /// It has to be the peer of a mirrored link: of that with the transactional id, the group or its topics, if there is one.
     pub(crate) fn may_be_unnamed_owner(&self, answer: &RoutingResponse) -> bool {
         let main = &self.clusters[self.main];
         let Some(theirs) = cluster_of(answer).ok().filter(|id| main.cluster_id() != Some(*id)) else { return false };
         let (mut peers, mut used) = (Vec::new(), Vec::new());
         for (link, end) in main.links.iter().filter(|(_, end)| !end.claim.is_owner) {
             let mut topics = self.group_topics.iter().filter_map(|name| main.topic(name));
-            if end.has_transactional_id || topics.any(|topic| topic.link == *link) {
+            if end.has_coordinator() || topics.any(|topic| topic.link == *link) {
                 used.push(end.peer);
             }
             peers.push(end.peer);
         }
         let owners = if used.is_empty() { peers } else { used };
         // Release 0.3 names no links.
-        main.links.is_empty() || owners.contains(&Some(theirs))
+        main.links.is_empty() || (owners.contains(&Some(theirs)) && self.may_inherit_coordinator(Some(theirs)))
     }
 
     /// Whether both lead to the same brokers.
@@ -419,7 +432,8 @@ impl Routes {
     }
 
     /// The clusters that have taken a topic of the group from the main one, and whether its link has the group. The owner's word counts,
-    /// or else the main cluster's. Release 0.3 does not say, and a group in no link must go on there, so that is a no.
+    /// or else the main cluster's. Release 0.3 does not say. There it is open until the main cluster has heard of the switch, after
+    /// which that refuses a linked group by itself.
     fn owners_elsewhere(&self) -> impl Iterator<Item = (ClusterNo, Option<bool>)> {
         let main = &self.clusters[self.main];
         self.group_topics.iter().filter_map(move |name| {
@@ -429,7 +443,8 @@ impl Routes {
             let ours = main.links.get(&place.link).or_else(|| main.links.get(&copy?.link));
             let theirs = self.clusters[place.cluster].links.get(&place.link);
             let claim = ours.map(|end| end.claim).or(copy.map(|copy| copy.claim))?;
-            let has_group = theirs.and_then(|end| end.has_group).or(ours.map_or(Some(false), |end| end.has_group));
+            let unsaid = (!claim.is_owner).then_some(false);
+            let has_group = theirs.and_then(|end| end.has_group).or(ours.map_or(unsaid, |end| end.has_group));
             let is_taken = claim.turn > 0 && place.claim.is_owner && place.claim > claim;
             is_taken.then_some((place.cluster, has_group))
         })

@@ -71,6 +71,13 @@ pub(crate) struct LinkEnd {
     pub(crate) has_group: Option<bool>,
 }
 
+impl LinkEnd {
+    /// Whether the link is known to have the client's group or transactional id.
+    pub(crate) fn has_coordinator(&self) -> bool {
+        self.has_transactional_id || self.has_group == Some(true)
+    }
+}
+
 impl Claim {
     /// The claim of the cluster that a link begins with.
     pub(crate) const FIRST_OWNER: Self = Self { turn: 1, is_owner: true };

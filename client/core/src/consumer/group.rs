@@ -459,8 +459,8 @@ impl Group {
         waker
     }
 
-    /// Fetches the group's committed offsets for these partitions. Topics that the brokers do not know are left out. It retries
-    /// until it succeeds or is refused permanently.
+    /// Fetches the group's committed offsets for these partitions. Topics that the client does not know by this id are left out. It
+    /// retries until it succeeds or is refused permanently.
     async fn committed(
         &self,
         shared: &ConsumerInner,
@@ -477,14 +477,16 @@ impl Group {
             parts.retain(|part| !left_behind.contains(&*part.key.topic));
         };
         drop_left_behind(&mut parts);
-        if parts.is_empty() && !names.is_empty() {
-            tokio::time::sleep_until(clock.instant(clock.now() + POLL_PAUSE_MS)).await;
-            return Ok(Vec::new());
+        // Another id is that of a namesake, or of a topic that was created again since the routing or the assignment was sent.
+        let ids: BTreeSet<Uuid> = known.into_iter().flatten().map(|topic| topic.id).collect();
+        if parts.iter().any(|part| !ids.contains(&part.topic_id)) {
+            shared.cluster.refresh_soon();
         }
-        let known: BTreeSet<&Arc<str>> =
-            names.iter().zip(known).filter(|(_, topic)| topic.is_ok()).map(|(name, _)| name).collect();
-        parts.retain(|part| known.contains(&part.key.topic));
+        parts.retain(|part| ids.contains(&part.topic_id));
         if parts.is_empty() {
+            if !names.is_empty() {
+                tokio::time::sleep_until(clock.instant(clock.now() + POLL_PAUSE_MS)).await;
+            }
             return Ok(Vec::new());
         }
         let request = pb::FetchCommittedRequest { group: self.name.clone(), partitions: by_topic(&parts) };

@@ -1,30 +1,65 @@
-//! Decides which cluster's topic a new name stands for, if the main cluster has one in no link. Pure.
+//! Keeps a client from the namesakes of its topics in no link. Pure.
 //!
-//! It is that of `home.cluster`, for which the client waits.
-//!
-//! Without that option it is that of the bootstrap addresses. The name is refused only if those are shown to lead to two clusters that
-//! each have such a topic. A silent address shows nothing, because the survivor's topics have to work while a region is lost.
+//! A new name stands for such a topic only in the [home](super::home). While there is none it stands for no topic, because a guess
+//! could write to the wrong one.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::{FIRST, Routes};
 use crate::error::Error;
-use crate::routing::Routing;
 use protocol::metadata::record::Endpoint;
+use uuid::Uuid;
 
 impl Routes {
-    /// Whether the name is new, and the main cluster is not the home. Only the home can then say that there is no such topic.
+    /// Whether the main cluster is not the home, and the home has to be asked for this new name.
     pub(crate) fn may_be_at_home(&self, name: &str) -> bool {
-        self.has_home && self.main != FIRST && !self.places.contains_key(name)
+        let is_missed = self.has_home && self.main != FIRST && !self.places.contains_key(name);
+        is_missed || (self.home.is_known() && self.is_left_to_home(name))
     }
 
     /// Whether a new name is that of a topic in no link in a main cluster that is not the home.
     pub(super) fn is_left_to_home(&self, name: &str) -> bool {
-        self.may_be_at_home(name) && self.is_new_and_unlinked(name)
+        self.main != FIRST && self.is_new_and_unlinked(name)
     }
 
-    fn is_new_and_unlinked(&self, name: &str) -> bool {
+    /// Whether the name is new, and the main cluster has such a topic in no link.
+    pub(crate) fn is_new_and_unlinked(&self, name: &str) -> bool {
         !self.places.contains_key(name)
             && self.clusters[self.main].topic(name).is_some_and(|topic| topic.claim.turn == 0)
+    }
+
+    /// Whether a new name is that of a topic in no link, and the client cannot tell whose is meant.
+    pub(super) fn may_have_namesake(&self, name: &str) -> bool {
+        self.is_new_and_unlinked(name) && (!self.home.is_known() || self.holders_of_copies(name).is_some())
+    }
+
+    /// The first and the main cluster, if a link may have led this topic from one to the other before it was deleted. The addresses
+    /// then speak for the copy that was left behind, and the link for the other one.
+    fn holders_of_copies(&self, name: &str) -> Option<[Uuid; 2]> {
+        if self.has_home || self.main == FIRST {
+            return None;
+        }
+        let (first, main) = (&self.clusters[FIRST], &self.clusters[self.main]);
+        let are_copies = first.topic(name)?.id == main.topic(name)?.id && !self.has_kept_its_links(FIRST);
+        are_copies.then_some([first.cluster_id()?, main.cluster_id()?])
+    }
+
+    /// Uses the home's topic for a new name in no link, if the home is known and has shown one.
+    pub(crate) fn settle_at_home(&mut self, name: &str) {
+        if self.is_new_and_unlinked(name) && !self.may_have_namesake(name) {
+            self.settle(name, FIRST);
+        }
+    }
+
+    /// Refuses a new name in no link that is known to need `home.cluster`.
+    pub(crate) fn check_home(&self, name: &str) -> Result<(), Error> {
+        if !self.is_new_and_unlinked(name) {
+            return Ok(());
+        }
+        self.home.check(name)?;
+        match self.holders_of_copies(name) {
+            Some(clusters) => Err(Error::AmbiguousTopic { topic: name.to_owned(), clusters }),
+            None => Ok(()),
+        }
     }
 
     /// Whether only the main cluster's brokers may be asked for the coordinator. Another bootstrap address may lead to a group of the
@@ -44,65 +79,5 @@ impl Routes {
     /// Whether the node at this address may be asked for the coordinator.
     pub(crate) fn may_coordinate(&self, address: &Endpoint) -> bool {
         !(self.clusters[self.main].is_stranger(address) && self.confines_coordinator())
-    }
-
-    /// Whether a new name is that of a topic in no link in the main cluster, and may mean that of another cluster. Once a group is
-    /// joined, its topics are those of its coordinator, unless that has left the only cluster of the bootstrap addresses.
-    pub(crate) fn may_have_namesake(&self, name: &str) -> bool {
-        !self.has_home
-            && self.is_new_and_unlinked(name)
-            && (!self.group_topics.contains(name) || (self.was_led_away() && self.lists_one_cluster()))
-            && (self.main != FIRST || !self.possible_peers().is_empty())
-    }
-
-    /// Whether a link has led the client to a cluster that advertises none of its bootstrap addresses.
-    pub(crate) fn was_led_away(&self) -> bool {
-        self.main != FIRST && !self.lists_main()
-    }
-
-    fn lists_main(&self) -> bool {
-        self.bootstrap.iter().any(|address| !self.clusters[self.main].is_stranger(address))
-    }
-
-    /// Whether the bootstrap addresses are known to be of one cluster.
-    pub(crate) fn lists_one_cluster(&self) -> bool {
-        let mut known = self.clusters.iter().filter(|routing| routing.cluster_id().is_some());
-        self.bootstrap.len() < 2
-            || known.any(|routing| self.bootstrap.iter().all(|address| !routing.is_stranger(address)))
-    }
-
-    /// If the bootstrap addresses may be of two linked clusters, those that the main one does not advertise.
-    pub(crate) fn possible_peers(&self) -> Vec<Endpoint> {
-        let main = &self.clusters[self.main];
-        if self.lists_one_cluster() || self.is_stationary || main.links.is_empty() {
-            return Vec::new();
-        }
-        self.bootstrap.iter().filter(|address| main.is_stranger(address)).cloned().collect()
-    }
-
-    /// Refuses a name that these answers of bootstrap addresses prove to be ambiguous.
-    pub(crate) fn check_namesakes(&self, name: &str, heard: &[Routing]) -> Result<(), Error> {
-        let main = &self.clusters[self.main];
-        let (Some(ours), Some(topic)) = (main.cluster_id(), main.topic(name)) else { return Ok(()) };
-        let is_main_listed = self.lists_main() || heard.iter().any(|theirs| theirs.cluster_id() == Some(ours));
-        let rival = heard.iter().find_map(|theirs| {
-            let other = theirs.topic(name)?;
-            // A topic that was excluded from a link keeps its id in both clusters.
-            let is_excluded = other.claim.turn == 0 && main.links.keys().any(|link| theirs.links.contains_key(link));
-            theirs.cluster_id().filter(|id| *id != ours && (other.id != topic.id || is_excluded))
-        });
-        match rival.filter(|_| is_main_listed) {
-            Some(rival) => Err(Error::AmbiguousTopic { topic: name.to_owned(), clusters: [ours, rival] }),
-            None => Ok(()),
-        }
-    }
-
-    /// Chooses between namesakes. One with the same id in both clusters has moved along a link that was deleted since.
-    pub(crate) fn choose_namesake(&mut self, name: &str, prefers_first: bool) {
-        if self.may_have_namesake(name) {
-            let [first, main] =
-                [FIRST, self.main].map(|cluster| self.clusters[cluster].topic(name).map(|topic| topic.id));
-            self.settle(name, if prefers_first && first.is_some() && first != main { FIRST } else { self.main });
-        }
     }
 }

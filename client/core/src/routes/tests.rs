@@ -206,15 +206,27 @@ fn a_new_name_is_found_in_a_cluster_that_the_client_has_left() {
 
 #[test]
 fn a_client_that_has_moved_on_still_means_the_local_topic_of_its_first_cluster() {
-    for (id_in_east, prefers_first, expected) in [(4, true, EAST), (4, false, WEST), (5, true, WEST)] {
+    // The second is a topic that was excluded from the link.
+    for id_in_east in [4, 5] {
         let mut routes = split();
         routes.move_coordinator(1);
-        hear(&mut routes, from(WEST).topic("late", 5));
-        hear(&mut routes, from(EAST).topic("late", id_in_east));
-        assert_eq!(routes.topic("late"), None);
-        routes.choose_namesake("late", prefers_first);
-        assert_eq!(used_in(&routes, "late"), expected);
+        hear(&mut routes, from(WEST).topic("late", 5).owns("dr", 2, EAST));
+        routes.settle_at_home("late");
+        assert_eq!((routes.topic("late"), routes.may_be_at_home("late")), (None, true), "east is silent");
+        hear(&mut routes, from(EAST).topic("late", id_in_east).mirrors("dr", 2, WEST));
+        assert_eq!(used_in(&routes, "late"), EAST);
     }
+}
+
+#[test]
+fn a_client_that_has_followed_a_deleted_link_takes_neither_copy_of_a_new_name() {
+    let mut routes = split();
+    routes.move_coordinator(1);
+    hear(&mut routes, from(WEST).topic("late", 5));
+    hear(&mut routes, from(EAST).topic("late", 5));
+    routes.settle_at_home("late");
+    assert!(matches!(routes.check_home("late"), Err(Error::AmbiguousTopic { .. })));
+    assert_eq!(routes.topic("late"), None);
 }
 
 #[test]
@@ -281,13 +293,12 @@ fn a_namesake_is_no_copy_even_if_it_has_kept_the_id_of_an_excluded_topic() {
 
 #[test]
 fn a_member_that_was_led_away_means_the_local_topic_of_its_addresses_even_if_it_has_never_had_it() {
-    let mut routes = Routes { bootstrap: vec![broker_of(EAST)], ..member([]) };
+    let mut routes = member([]);
     hear(&mut routes, from(EAST).owns("dr", 1, WEST).topic("t", 7).with_group());
     hear(&mut routes, west_after_failover().with_group());
     hear(&mut routes, from(WEST).topic("local", 9).owns("dr", 2, EAST).topic("t", 7).with_group());
     assert_eq!((routes.main(), routes.topic("local")), (1, None));
     hear(&mut routes, from(EAST).topic("local", 4).mirrors("dr", 2, WEST).topic("t", 7).with_group());
-    routes.choose_namesake("local", true);
     assert_eq!(Vec::from_iter(routes.left_behind()), ["local"]);
 }
 
@@ -297,12 +308,19 @@ fn a_group_goes_on_at_a_former_owner_unless_the_lost_link_is_known_to_have_it() 
         [east_with_local(), west_after_failover()],
         [east_with_local().with_group(), west_after_failover()],
         [east_with_local().owns("other", 1, THIRD).with_group(), west_after_failover()],
-        [east_with_local().without_links(), west_after_failover().without_links()],
     ] {
         let routes = member(answers);
         assert_eq!((used_in(&routes, "t"), routes.main()), (WEST, 0));
         assert!(!routes.may_group_be_at_former_owner() && routes.check_group("g").is_ok());
     }
+}
+
+#[test]
+fn under_release_0_3_a_group_waits_until_its_former_owner_has_heard_of_the_switch() {
+    let mut routes = member([east_with_local().without_links(), west_after_failover().without_links()]);
+    assert!(routes.may_group_be_at_former_owner());
+    hear(&mut routes, from(EAST).topic("local", 4).mirrors("dr", 2, WEST).topic("t", 7).without_links());
+    assert_eq!((routes.main(), routes.may_group_be_at_former_owner()), (0, false));
 }
 
 #[test]
@@ -412,52 +430,65 @@ fn east_with_local() -> Said {
     from(EAST).topic("local", 4).owns("dr", 1, WEST).topic("t", 7)
 }
 
-/// A client with these bootstrap hosts, which east has answered first.
-fn started_at(hosts: &[u128]) -> Routes {
-    let bootstrap = hosts.iter().map(|host| Endpoint { host: host.to_string(), port: 9002 }).collect();
-    let mut routes = Routes { bootstrap, ..Routes::new() };
-    hear(&mut routes, east_with_local());
+/// A client with these bootstrap hosts, which has had this first answer.
+fn started_at(hosts: [u128; 2], first: Said) -> Routes {
+    let mut routes = Routes { home: Home::among(&hosts.map(broker_of)), ..Routes::new() };
+    hear(&mut routes, first);
     routes
 }
 
+/// Gives the client the answers of some bootstrap hosts, while the others are silent. Returns where it then uses `local`.
+fn local_after(routes: &mut Routes, answers: Vec<(u128, Said)>) -> Result<u128, Error> {
+    for (host, said) in answers {
+        routes.home.hear(Some(&broker_of(host)), &said.0);
+    }
+    routes.home.note_silence();
+    routes.settle_at_home("local");
+    routes.look_elsewhere("local");
+    let checked = routes.check_home("local");
+    assert_eq!(checked.is_ok(), routes.topic("local").is_some());
+    checked.map(|()| used_in(routes, "local"))
+}
+
 #[test]
-fn a_local_topic_is_refused_only_if_two_clusters_of_the_bootstrap_addresses_show_one() {
-    let west = |number| from(WEST).topic("local", number).mirrors("dr", 1, EAST);
-    let cases = [
-        ("a lost region", [EAST, WEST], vec![], false),
-        ("a dead alias", [98, 99], vec![east_with_local()], false),
-        ("no namesake", [EAST, WEST], vec![from(WEST).lacks("local")], false),
-        ("just linked", [EAST, WEST], vec![from(WEST).mirrors("dr", 1, EAST).topic("local", 4)], false),
-        ("aliases that have moved", [98, 99], vec![west(5), west(5)], false),
-        ("a namesake", [EAST, WEST], vec![west(5)], true),
-        ("a namesake behind aliases", [98, 99], vec![west(5), east_with_local()], true),
-        ("an excluded topic", [EAST, WEST], vec![west(4)], true),
-    ];
-    for (case, hosts, answers, is_refused) in cases {
-        let mut routes = started_at(&hosts);
-        assert_eq!((used_in(&routes, "t"), routes.topic("local"), routes.was_led_away()), (EAST, None, false));
-        let heard: Vec<Routing> =
-            answers.into_iter().map(|said| Routing::clone(knowing([said]).cluster(FIRST))).collect();
-        assert_eq!(routes.check_namesakes("local", &heard).is_err(), is_refused, "{case}");
-        if !is_refused {
-            routes.choose_namesake("local", false);
-            assert_eq!(used_in(&routes, "local"), EAST, "{case}");
+fn a_silent_address_that_may_be_the_peers_holds_back_only_topics_in_no_link() {
+    for first in [east_with_local(), east_with_local().without_links()] {
+        let mut routes = started_at([EAST, 99], first);
+        assert_eq!((used_in(&routes, "t"), routes.topic("local")), (EAST, None));
+        let outcome = local_after(&mut routes, Vec::new());
+        assert!(matches!(outcome, Err(Error::HomeUnknown { silent, .. }) if silent == ["99:9002"]));
+        assert_eq!(local_after(&mut routes, vec![(99, east_with_local())]).expect("it was an alias"), EAST);
+    }
+}
+
+#[test]
+fn addresses_of_two_clusters_give_no_home_whichever_answers_first_and_even_without_a_link() {
+    let (east, west) = (from(EAST).topic("local", 4), from(WEST).topic("local", 5));
+    for hosts in [[EAST, WEST], [98, 99]] {
+        for (first, second) in [(&east, &west), (&west, &east)] {
+            let mut routes = started_at(hosts, first.clone());
+            let outcome = local_after(&mut routes, vec![(hosts[0], east.clone()), (hosts[1], west.clone())]);
+            assert!(matches!(outcome, Err(Error::AmbiguousTopic { .. })));
+            hear(&mut routes, second.clone());
+            assert!(local_after(&mut routes, Vec::new()).is_err(), "silence changes nothing");
         }
     }
 }
 
 #[test]
-fn a_client_with_the_addresses_of_one_cluster_asks_for_no_namesake() {
-    for routes in [started_at(&[99]), started_at(&[EAST, EAST])] {
-        assert_eq!(used_in(&routes, "local"), EAST);
-    }
+fn a_dead_address_does_not_stop_a_cluster_without_links_nor_does_a_later_link() {
+    let mut routes = started_at([EAST, 99], from(EAST).topic("local", 4));
+    assert_eq!(local_after(&mut routes, Vec::new()).expect("it stands alone"), EAST);
+    hear(&mut routes, from(EAST).topic("late", 6).owns("dr", 1, WEST));
+    assert_eq!(used_in(&routes, "late"), EAST);
 }
 
 #[test]
-fn several_addresses_count_as_those_of_one_cluster_only_once_it_has_advertised_them() {
-    let unanswered = Routes { bootstrap: vec![broker_of(EAST), broker_of(WEST)], ..Routes::stationary() };
-    assert!(!unanswered.lists_one_cluster() && !started_at(&[EAST, WEST]).lists_one_cluster());
-    assert!(started_at(&[EAST, EAST]).lists_one_cluster());
+fn addresses_that_one_cluster_advertises_need_not_be_asked() {
+    let bootstrap = [broker_of(EAST), Endpoint { port: 9001, ..broker_of(EAST) }];
+    let mut routes = Routes { home: Home::among(&bootstrap), ..Routes::new() };
+    hear(&mut routes, east_with_local());
+    assert_eq!((used_in(&routes, "local"), routes.home.unheard().count()), (EAST, 0));
 }
 
 fn broker_of(cluster: u128) -> Endpoint {
@@ -482,7 +513,7 @@ fn a_client_whose_home_is_silent_follows_a_link_but_takes_no_namesake() {
         // The second answer finds west as the main cluster, and the third comes after the link was deleted.
         for said in [west.clone(), west, from(WEST).topic("local", 9).topic("t", 7)] {
             hear(&mut routes, said);
-            routes.choose_namesake("local", false);
+            routes.settle_at_home("local");
             routes.look_elsewhere("local");
             assert_eq!((used_in(&routes, "t"), routes.main()), (WEST, 1));
             assert_eq!((routes.topic("local"), routes.place("local")), (None, FIRST));
@@ -508,6 +539,16 @@ fn a_transactional_id_leaves_a_silent_home_only_along_its_link() {
     assert!(routes.is_takeover(&west.0));
     hear(&mut routes, west);
     assert!(routes.may_coordinate(&broker_of(WEST)) && !routes.may_coordinate(&broker_of(EAST)));
+}
+
+#[test]
+fn a_linked_group_is_sought_only_at_the_peer_of_its_own_link() {
+    let hub = from(WEST).mirrors("dr", 1, EAST).topic("t", 7).mirrors("other", 1, THIRD).topic("local", 8).with_group();
+    let routes = member([hub]);
+    for (said, is_owner) in [(from(EAST).owns("dr", 1, WEST), false), (from(THIRD).owns("other", 1, WEST), true)] {
+        assert_eq!(routes.may_be_unnamed_owner(&said.0), is_owner);
+        assert_eq!(routes.may_have_coordinator(knowing([said]).cluster(FIRST)), is_owner);
+    }
 }
 
 #[test]

@@ -83,10 +83,10 @@ async fn commit(producer: &mut Producer, topics: &[&str]) -> Result<(), Transact
 fn a_transactional_producer_follows_a_failover_although_it_has_used_a_topic_outside_the_link() {
     let (pair, runtime) = (with_namesakes(), runtime());
     let Pair { east, west, .. } = &pair;
-    // So that the producer begins in east.
     west.kill_all();
     let mut producer = runtime.block_on(in_time(async {
         let config = ProducerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).expect("addresses");
+        let config = config.set("home.cluster", &east.id().to_string()).expect("an id");
         let mut producer = Producer::new(config.set("transactional.id", "shop.till").expect("a name"));
         commit(&mut producer, &TOPICS).await.expect("both are here");
         producer
@@ -103,7 +103,7 @@ fn a_transactional_producer_follows_a_failover_although_it_has_used_a_topic_outs
 }
 
 #[test]
-fn a_client_whose_bootstrap_addresses_are_silent_uses_the_local_topics_of_the_survivor() {
+fn a_client_whose_bootstrap_addresses_are_silent_does_not_use_the_local_topics_of_the_survivor() {
     let (pair, runtime) = (with_namesakes(), runtime());
     let bootstrap = pair.east.bootstrap();
     pair.west.switch_over();
@@ -114,15 +114,12 @@ fn a_client_whose_bootstrap_addresses_are_silent_uses_the_local_topics_of_the_su
         producer
     }));
     pair.east.kill_all();
-    runtime.block_on(in_time(async {
-        let sent = producer.send(ProducerRecord::new("stock", "101".to_owned())).await;
-        sent.expect("it is taken").await.expect("it is written");
-    }));
-    assert_eq!(pair.west.consume_all("stock"), numbers(101..102));
+    let refused = runtime.block_on(in_time(producer.prepare(&"stock".into(), Duration::from_secs(1))));
+    assert!(refused.as_ref().is_err_and(Error::is_retriable), "{refused:?}");
 }
 
 #[test]
-fn a_client_with_addresses_of_both_clusters_refuses_only_a_namesake_that_it_has_seen() {
+fn a_client_with_addresses_of_both_clusters_needs_a_home_for_a_topic_in_no_link() {
     let (pair, runtime) = (with_namesakes(), runtime());
     let both = [pair.east.bootstrap(), pair.west.bootstrap()].join(",");
     let start = || Producer::new(ProducerConfig::new(&both).expect("addresses"));
@@ -135,7 +132,10 @@ fn a_client_with_addresses_of_both_clusters_refuses_only_a_namesake_that_it_has_
     }));
     pair.east.kill_all();
     runtime.block_on(in_time(async {
-        let producer = start();
+        let refused = start().prepare(&"stock".into(), Duration::from_secs(5)).await;
+        assert!(matches!(refused, Err(Error::HomeUnknown { .. })), "{refused:?}");
+        let config = ProducerConfig::new(&both).expect("addresses");
+        let producer = Producer::new(config.set("home.cluster", &pair.west.id().to_string()).expect("an id"));
         let sent = producer.send(ProducerRecord::new("stock", "101".to_owned())).await;
         sent.expect("it is taken").await.expect("it is written");
     }));

@@ -33,10 +33,9 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
     if shared.cluster.edit_routes(|routes| routes.set_group(name)) {
         shared.cluster.refresh_soon();
     }
-    shared.cluster.refuse_namesakes(topics.names()).await?;
     shared.cluster.edit_routes(|routes| routes.group_topics = topics.names().iter().cloned().collect());
     let began = shared.cluster.clock().now();
-    shared.cluster.place_topics(topics.names()).await;
+    shared.cluster.place_topics(topics.names()).await?;
     let group = Arc::new(Group {
         name: name.to_owned(),
         topics,
@@ -335,9 +334,10 @@ impl Task {
     }
 
     /// The topics that a link has taken the group away from. Tells the application of new ones, since the coordinator would leave them
-    /// out without a word. Fails if the member has no others.
+    /// out without a word. Fails if the member has no others, or has been given a topic that needs `home.cluster`.
     fn check_clusters(&mut self) -> Result<BTreeSet<String>, Error> {
         let routes = self.shared.cluster.routes();
+        routes.group_topics.iter().try_for_each(|name| routes.check_home(name))?;
         if std::mem::replace(&mut self.looked_up_in, routes.main()) != routes.main() {
             // The next check then also covers the topics that this member was never assigned.
             let (cluster, group) = (self.shared.cluster.clone(), self.group.clone());
