@@ -107,7 +107,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let exit = match &error {
             Error::Config(_) => Exit::Usage,
-            Error::Unreachable { .. } | Error::Timeout { .. } | Error::HomeUnknown { .. } => Exit::Unreachable,
+            Error::Unreachable { .. } | Error::Timeout { .. } => Exit::Unreachable,
             Error::Refused { error, .. } => exit_of(error.code),
             _ => Exit::Other,
         };
@@ -123,6 +123,9 @@ impl From<Error> for Failure {
             }
             Error::Timeout { .. } => Some("`seawall cluster health` says what is wrong"),
             Error::Refused { error, .. } => advice_for(error.code),
+            Error::AmbiguousTopic { .. } => {
+                Some("give -b the addresses of one cluster; `produce` and `consume` also take -X home.cluster=ID")
+            }
             Error::Undecodable { .. } => Some("use --skip-undecodable to skip them with a warning"),
             _ => None,
         };

@@ -4,7 +4,7 @@
 //! cluster serves which topic.
 
 use crate::clock::Clock;
-use crate::config::ClientConfig;
+use crate::config::{ClientConfig, show_address};
 use crate::error::{Effect, Error};
 use crate::limits;
 use crate::nodes::{Node, Nodes};
@@ -295,37 +295,62 @@ impl Cluster {
     /// If a new name is that of a topic in no link, uses the home's, or says why there is no home.
     async fn place_at_home(&self, name: &str, within_ms: u64) -> Result<(), Error> {
         if self.routes().is_new_and_unlinked(name) {
-            self.find_home(within_ms).await;
+            if self.routes().home.is_unasked() {
+                // The caller needs the rest of its time to use the topic.
+                self.find_home(self.0.clock.now() + limits::ROUTING_TIMEOUT_MS.min(within_ms / 2)).await;
+            }
             self.edit_routes(|routes| routes.settle_at_home(name));
         }
         self.routes().check_home(name)
     }
 
-    /// Asks the bootstrap addresses whose cluster is not known, and leaves the caller at least half of its time. The answers are not
+    /// Refuses an admin's change of a topic in no link if the bootstrap addresses lead to two clusters. Silence refuses nothing.
+    pub(crate) async fn check_topic_change(&self, name: &str, deadline: Millis) -> Result<(), Error> {
+        if self.routes().home.is_certain() {
+            return Ok(());
+        }
+        let request = RoutingRequest { topics: vec![name.to_owned()], ..RoutingRequest::default() };
+        let asked = tokio::time::timeout_at(self.0.clock.instant(deadline), self.ask_any(request, Node::routing));
+        if let Ok(Ok((node, answer))) = asked.await {
+            let from = self.0.config.bootstrap.iter().find(|address| show_address(address) == node);
+            self.edit_routes(|routes| routes.home.hear(from, &answer));
+            if answer.topics.iter().any(|topic| topic.link_turn > 0) {
+                return Ok(());
+            }
+            self.find_home(deadline).await;
+        }
+        self.routes().home.check(name)
+    }
+
+    /// Asks the bootstrap addresses whose cluster is not known, but does not wait for those that have failed lately. The answers are not
     /// merged: they could lead a reader away from its mirror, or an admin to advertised addresses that it cannot reach.
-    pub(crate) async fn find_home(&self, within_ms: u64) {
-        let deadline = self.0.clock.instant(self.0.clock.now() + limits::ROUTING_TIMEOUT_MS.min(within_ms / 2));
-        let unheard: Vec<Endpoint> = self.routes().home.unheard().cloned().collect();
+    async fn find_home(&self, deadline: Millis) {
+        let (now, unheard) = (self.0.clock.now(), self.routes().home.unheard().clone());
         let mut calls = FuturesUnordered::new();
         for address in unheard {
             // The next request meets the cause of this failure, and reports it.
             let Ok(node) = self.0.nodes.node(&address) else { continue };
+            let failed = self.0.failed.lock().get(&address).copied();
             let (cluster, answer) = (self.clone(), node.routing(RoutingRequest::default(), self.routing_timeout()));
-            // A task, so that an answer counts even if the caller has given up.
-            calls.push(tokio::spawn(async move {
+            // A task, so that an answer counts even if nobody waits for it.
+            let call = tokio::spawn(async move {
                 let answer = answer.await;
-                cluster.record_outcome(&address, answer.as_ref().err());
-                if let Ok(answer) = answer {
-                    cluster.edit_routes(|routes| routes.home.hear(Some(&address), &answer));
+                if let Ok(answer) = &answer {
+                    cluster.edit_routes(|routes| routes.home.hear(Some(&address), answer));
                 }
-            }));
+                cluster.record_outcome(&address, answer.as_ref().err());
+            });
+            if failed.is_none_or(|at| now.saturating_sub(at) >= self.0.config.metadata_max_age_ms) {
+                calls.push(call);
+            }
         }
-        while self.routes().home.is_open() {
-            if !matches!(tokio::time::timeout_at(deadline, calls.next()).await, Ok(Some(_))) {
-                self.edit_routes(|routes| routes.home.note_silence());
+        let deadline = self.0.clock.instant(deadline);
+        while let Ok(Some(_)) = tokio::time::timeout_at(deadline, calls.next()).await {
+            if self.routes().home.unheard().is_empty() {
                 break;
             }
         }
+        self.edit_routes(|routes| routes.home.note_silence());
     }
 
     /// Waits until the answer of any cluster has made a topic known.

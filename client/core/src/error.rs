@@ -99,13 +99,6 @@ pub enum Error {
         clusters[1]
     )]
     AmbiguousTopic { topic: String, clusters: [Uuid; 2] },
-    /// Some bootstrap addresses are silent, and may be those of a link's other end. Until they answer, only `home.cluster` can say whose
-    /// topic of this name is meant.
-    #[error(
-        "topic {topic} may be that of another cluster, because this one has a link and does not advertise {}, where no broker answers; set home.cluster to the cluster that you mean, or list only addresses that it advertises",
-        silent.join(", ")
-    )]
-    HomeUnknown { topic: String, silent: Vec<String> },
     /// A node's answer does not follow the protocol.
     #[error("{node} sent an invalid answer to {request}: {what}")]
     Malformed { request: &'static str, node: String, what: String },
@@ -165,10 +158,7 @@ impl Error {
     pub fn is_retriable(&self) -> bool {
         match self {
             Error::Refused { error, .. } => error.code.next() != Next::GiveUp,
-            Error::Unreachable { .. }
-            | Error::Timeout { .. }
-            | Error::BufferFull { .. }
-            | Error::HomeUnknown { .. } => true,
+            Error::Unreachable { .. } | Error::Timeout { .. } | Error::BufferFull { .. } => true,
             _ => false,
         }
     }

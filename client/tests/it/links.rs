@@ -2,7 +2,7 @@
 
 use crate::fake::groups::Member;
 use crate::fake::{Fake, Watched};
-use client::admin::wire::{ElectLeadersRequest, ResourceKind};
+use client::admin::wire::ResourceKind;
 use client::{
     Admin, ClientConfig, Compression, Consumer, ConsumerConfig, Error, Producer, ProducerConfig, ProducerRecord, Start,
     Topics, TransactionError,
@@ -91,8 +91,11 @@ async fn a_producer_takes_no_id_from_another_cluster_among_its_addresses() {
     let (east, other) = (Fake::start(1).await, Fake::start(1).await);
     east.topic("t", 1);
     write(&producer(&east.bootstrap()), "first").await;
-    let second = Producer::new(ProducerConfig::with_client(at_home(&east, &other)));
+    // So that the producer begins in east.
+    other.kill(1).await;
+    let second = producer(&[east.bootstrap(), other.bootstrap()].join(","));
     second.prepare(&"t".into(), Duration::from_secs(10)).await.unwrap();
+    other.restart(1).await;
     east.world.lock().failing_inits = 1;
     write(&second, "second").await;
     assert_eq!(east.with("t", 0, |p| p.values()), ["first", "second"]);
@@ -215,8 +218,9 @@ async fn expect_local_left_behind(consumer: &mut Consumer) {
 /// East, west and a member of `group` that reads `t` and east's `local`. East is lost, and west has taken over the link.
 async fn member_after_failover(group: &str) -> (Watched, Watched, Consumer) {
     let (east, west) = with_namesakes().await;
+    // So that the member begins at the owner.
     west.kill(1).await;
-    let config = ConsumerConfig::with_client(at_home(&east, &west));
+    let config = ConsumerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap();
     let config = config.set("enable.auto.commit", "false").unwrap().set("request.timeout.ms", "3000").unwrap();
     let mut consumer = Consumer::new(config);
     consumer.subscribe(["t", "local"], group).await.unwrap();
@@ -384,8 +388,6 @@ async fn an_admin_with_addresses_of_both_clusters_changes_no_topic_that_has_a_na
         admin.create_partitions("t", 2, false).await.map(drop),
         admin.alter_configs(ResourceKind::ResourceTopic, "t", &[], &[], false).await.map(drop),
         admin.delete_topic("t").await.map(drop),
-        admin.restore_topic("t", None).await.map(drop),
-        admin.elect_leaders(ElectLeadersRequest::default()).await.map(drop),
     ];
     for outcome in outcomes {
         assert!(matches!(outcome, Err(Error::AmbiguousTopic { .. })), "{outcome:?}");
@@ -393,24 +395,16 @@ async fn an_admin_with_addresses_of_both_clusters_changes_no_topic_that_has_a_na
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_without_a_home_use_only_the_linked_topics_of_a_survivor() {
-    let (east, west) = with_namesakes().await;
-    let config = ClientConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap();
-    east.kill(1).await;
-    set_role(&west, 2, false);
-    name_link(&west, 2, false, &east);
-    let (producer, admin) = (Producer::new(ProducerConfig::with_client(config.clone())), Admin::new(config.clone()));
-    write(&producer, "after").await;
-    admin.create_partitions("t", 2, false).await.unwrap();
-    let outcomes = [
-        producer.prepare(&"local".into(), Duration::from_millis(300)).await,
-        Consumer::new(ConsumerConfig::with_client(config)).subscribe("local", "g").await,
-        admin.delete_topic("local").await.map(drop),
-    ];
-    for outcome in outcomes {
-        assert!(matches!(outcome, Err(Error::HomeUnknown { .. })), "{outcome:?}");
-    }
-    assert!(west.world.lock().coordinator.groups.is_empty());
+async fn clients_of_a_linked_cluster_use_its_local_topics_although_an_address_is_dead() {
+    let ((east, _west), gone) = (with_namesakes().await, Fake::start(1).await);
+    let alias = east.bootstrap().replace("127.0.0.1", "localhost");
+    let config = ClientConfig::new(&[alias, gone.bootstrap()].join(",")).unwrap();
+    gone.kill(1).await;
+    let producer = Producer::new(ProducerConfig::with_client(config.clone()));
+    producer.prepare(&"local".into(), Duration::from_secs(10)).await.unwrap();
+    Consumer::new(ConsumerConfig::with_client(config.clone())).subscribe("local", "unlinked").await.unwrap();
+    Admin::new(config).create_partitions("local", 2, false).await.unwrap();
+    assert_eq!(east.world.lock().topics["local"].partitions.len(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

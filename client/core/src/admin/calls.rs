@@ -11,7 +11,6 @@ use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::ids::Millis;
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::commands::AdminRequest;
-use protocol::rpc::pb::data::v1::RoutingRequest;
 use std::future::Future;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -47,36 +46,14 @@ impl Admin {
         outcome.map_err(|error| attempts.final_error(error))
     }
 
-    /// Fails if a change of these topics could reach the wrong cluster. While an address is silent, only linked topics can be changed,
-    /// because a link has one owner. Returns a handle with the time that is left for the change.
-    pub(super) async fn unless_ambiguous(&self, what: &'static str, topics: &[&str]) -> Result<Self, Error> {
+    /// Fails if a change of this topic could reach either of two clusters. Returns a handle with the time that is left for the change.
+    pub(super) async fn unless_ambiguous(&self, topic: &str) -> Result<Self, Error> {
         let clock = self.cluster.clock();
         let start = clock.now();
-        let rest = || {
-            let spent_ms = (clock.now() - start).min(self.timeout_ms / 2);
-            self.with_timeout(Duration::from_millis(self.timeout_ms - spent_ms))
-        };
-        if self.cluster.routes().home.is_unasked() {
-            self.cluster.find_home(self.timeout_ms).await;
-        }
-        let mut doubtful = topics.to_vec();
-        if self.cluster.routes().home.is_open() {
-            let names = topics.iter().copied().map(str::to_owned).collect();
-            let request = RoutingRequest { topics: names, ..RoutingRequest::default() };
-            let answer = match rest().query(what, request, Node::routing).await {
-                // No address is a broker's, or the change meets the same refusal.
-                Err(error) if !error.is_retriable() && self.cluster.routes().home.is_unasked() => return Ok(rest()),
-                answer => answer?,
-            };
-            self.cluster.edit_routes(|routes| routes.home.hear(None, &answer));
-            doubtful.retain(|name| !answer.topics.iter().any(|topic| topic.name == *name && topic.link_turn > 0));
-            if !doubtful.is_empty() {
-                self.cluster.find_home(rest().timeout_ms).await;
-            }
-        }
-        let routes = self.cluster.routes();
-        doubtful.into_iter().try_for_each(|name| routes.home.check(name))?;
-        Ok(rest())
+        let deadline = start + limits::ROUTING_TIMEOUT_MS.min(self.timeout_ms / 2);
+        self.cluster.check_topic_change(topic, deadline).await?;
+        let spent_ms = clock.now().min(deadline) - start;
+        Ok(self.with_timeout(Duration::from_millis(self.timeout_ms - spent_ms)))
     }
 
     /// Sends a read-only request. Its errors never have an unknown effect.

@@ -49,8 +49,8 @@ pub use protocol::rpc::pb::txn::v1 as wire_txn;
 ///
 /// A command is meant for the cluster that it is sent to. So an admin never follows a cluster link, and neither do the consumers and
 /// producers that it makes: they report the refusal of a mirror. If the bootstrap addresses are of several clusters, set `home.cluster`.
-/// Without it, a change of a topic fails with [`Error::AmbiguousTopic`] if two clusters answer at those addresses, and with
-/// [`Error::HomeUnknown`] while a silent one may be that of a link's other end.
+/// Without it, deleting, growing or configuring a topic in no link, or deleting its records, fails with [`Error::AmbiguousTopic`] once
+/// two clusters have answered at those addresses.
 #[derive(Debug, Clone)]
 pub struct Admin {
     cluster: Cluster,
@@ -113,8 +113,7 @@ impl Admin {
             ..Default::default()
         };
         let mut attempts = Attempts::default();
-        let admin = self.unless_ambiguous("create topic", &[topic.name.as_str()]).await?;
-        match admin.execute("create topic", request, &mut attempts).await {
+        match self.execute("create topic", request, &mut attempts).await {
             Err(error) if error.code() == Some(ErrorCode::TopicExists) && attempts.maybe_done => {
                 self.created_before(topic).await.ok_or(error)
             }
@@ -141,8 +140,7 @@ impl Admin {
     pub async fn delete_topic(&self, name: &str) -> Result<pb::DeleteTopicResponse, Error> {
         let request = pb::DeleteTopicRequest { name: name.to_owned(), ..Default::default() };
         let mut attempts = Attempts::once();
-        let admin = self.unless_ambiguous("delete topic", &[name]).await?;
-        match admin.execute("delete topic", request, &mut attempts).await {
+        match self.unless_ambiguous(name).await?.execute("delete topic", request, &mut attempts).await {
             Err(_) if attempts.maybe_done && self.is_gone(name).await => Ok(Default::default()),
             outcome => outcome.map_err(|error| attempts.final_error(error)),
         }
@@ -206,8 +204,7 @@ impl Admin {
     ) -> Result<pb::RestoreTopicResponse, Error> {
         let (topic, new_name) = (&request.topic, Some(request.new_name.as_str()).filter(|name| !name.is_empty()));
         let mut attempts = Attempts::default();
-        let admin = self.unless_ambiguous("restore topic", &[topic.as_str()]).await?;
-        match admin.execute("restore topic", request.clone(), &mut attempts).await {
+        match self.execute("restore topic", request.clone(), &mut attempts).await {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopic) && attempts.maybe_done => {
                 self.restored_before(topic, new_name).await.ok_or(error)
             }
@@ -231,7 +228,7 @@ impl Admin {
         total: u32,
         dry_run: bool,
     ) -> Result<pb::CreatePartitionsResponse, Error> {
-        let admin = self.unless_ambiguous("add partitions", &[topic]).await?;
+        let admin = self.unless_ambiguous(topic).await?;
         let topic = topic.to_owned();
         let request = pb::CreatePartitionsRequest { topic, total, validate_only: dry_run, ..Default::default() };
         admin.command("add partitions", request).await
@@ -270,11 +267,8 @@ impl Admin {
             validate_only: dry_run,
             ..Default::default()
         };
-        let admin = if kind == pb::ResourceKind::ResourceTopic {
-            self.unless_ambiguous("alter configs", &[name]).await?
-        } else {
-            self.clone()
-        };
+        let admin =
+            if kind == pb::ResourceKind::ResourceTopic { self.unless_ambiguous(name).await? } else { self.clone() };
         admin.command("alter configs", request).await
     }
 
@@ -317,19 +311,13 @@ impl Admin {
 
     /// Elects leaders: the preferred ones, or (unclean) one that may lose records. Refusals are items of the response.
     pub async fn elect_leaders(&self, request: pb::ElectLeadersRequest) -> Result<pb::ElectLeadersResponse, Error> {
-        let topic = if request.topic.is_empty() { "*" } else { request.topic.as_str() };
-        let admin = self.unless_ambiguous("elect leaders", &[topic]).await?;
-        admin.command("elect leaders", request).await
+        self.command("elect leaders", request).await
     }
 
     /// Starts or cancels moves of replicas, and does not wait for them to finish. The response has one result for each move, in
     /// order, which may be a refusal.
     pub async fn reassign(&self, request: pb::ReassignRequest) -> Result<pb::ReassignResponse, Error> {
-        let mut topics: Vec<&str> = request.moves.iter().map(|it| it.topic.as_str()).collect();
-        topics.sort_unstable();
-        topics.dedup();
-        let admin = self.unless_ambiguous("reassign", &topics).await?;
-        admin.command("reassign", request).await
+        self.command("reassign", request).await
     }
 
     /// What is being reassigned, what each move waits for, and which brokers are being drained.
@@ -406,7 +394,7 @@ impl Admin {
     /// Deletes the records of a partition below `before` (`None` = the high watermark). Returns the new log start. Errors: unknown topic
     /// or partition, `OffsetOutOfRange` above the high watermark.
     pub async fn delete_records(&self, topic: &str, partition: u32, before: Option<u64>) -> Result<u64, Error> {
-        let admin = self.unless_ambiguous("delete records", &[topic]).await?;
+        let admin = self.unless_ambiguous(topic).await?;
         let info = admin.cluster.current_topic(topic, admin.timeout_ms).await?;
         let request = data::DeleteRecordsRequest {
             topic_id: protocol::rpc::convert::uuid_bytes(info.id),

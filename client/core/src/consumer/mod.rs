@@ -128,8 +128,8 @@ impl Consumer {
     /// [`assign`](Consumer::assign) partitions of these topics.
     ///
     /// Errors: the group refuses the member, or there is no success within `request.timeout.ms`. If another member
-    /// has the instance id, this tries for at least a minute. [`Error::AmbiguousTopic`] or [`Error::HomeUnknown`]: one of the topics
-    /// is in no link, and needs `home.cluster`. For a pattern, [`recv`](Consumer::recv) says that, and the member leaves its group.
+    /// has the instance id, this tries for at least a minute. [`Error::AmbiguousTopic`]: one of the topics is in no link, and needs
+    /// `home.cluster`. For a pattern, [`recv`](Consumer::recv) says that, and the member leaves its group.
     /// [`Error::SpansClusters`]: the group is in another cluster than all of them.
     pub async fn subscribe(&self, topics: impl Into<Topics>, group: &str) -> Result<(), Error> {
         let topics = topics.into();

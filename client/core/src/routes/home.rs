@@ -1,11 +1,10 @@
 //! Finds the client's *home*: the cluster whose topics are meant if they are in no link. Pure.
 //!
-//! It is `home.cluster`, or else the one cluster that all bootstrap addresses lead to. It is fixed once, and the order of the answers
-//! does not matter. A silent address may be that of a lost region, so it leaves the home open if there is a link. Without one it is
-//! taken for a dead broker, which must not stop a cluster that stands alone.
+//! It is `home.cluster`, or else the one cluster that all bootstrap addresses lead to. The order of the answers does not matter. A
+//! silent address is taken for a dead broker or alias, which must not stop a client. If it turns out to be another cluster's, the client
+//! has no home from then on.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use crate::config::show_address;
 use crate::error::Error;
 use crate::routing::cluster_of;
 use protocol::metadata::record::Endpoint;
@@ -17,8 +16,6 @@ use uuid::Uuid;
 enum State {
     /// The addresses have not all been asked, or none has answered.
     Unasked,
-    /// Some were silent, and may be those of a link's other end.
-    Incomplete,
     /// The home is the client's first cluster.
     #[default]
     Known,
@@ -30,11 +27,10 @@ enum State {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Home {
     state: State,
-    /// The addresses that have not answered, and that no cluster has advertised.
+    /// The addresses that have not answered, and that no cluster has advertised. Empty once they are of no interest.
     unheard: BTreeSet<Endpoint>,
     /// The cluster of the others.
     cluster: Option<Uuid>,
-    has_met_link: bool,
 }
 
 impl Home {
@@ -48,9 +44,9 @@ impl Home {
         self.state == State::Known
     }
 
-    /// Whether further answers can change anything.
-    pub(crate) fn is_open(&self) -> bool {
-        matches!(self.state, State::Unasked | State::Incomplete)
+    /// Whether the home is known, and no further answer can change that.
+    pub(crate) fn is_certain(&self) -> bool {
+        self.is_known() && self.unheard.is_empty()
     }
 
     pub(crate) fn is_unasked(&self) -> bool {
@@ -58,16 +54,14 @@ impl Home {
     }
 
     /// The addresses that are still to be asked.
-    pub(crate) fn unheard(&self) -> impl Iterator<Item = &Endpoint> {
-        self.unheard.iter().filter(|_| self.is_open())
+    pub(crate) fn unheard(&self) -> &BTreeSet<Endpoint> {
+        &self.unheard
     }
 
     /// Notes the answer of any cluster, and the bootstrap address that it came from if that is known. The first answer always comes
     /// from one, because the client knows no others yet.
     pub(crate) fn hear(&mut self, from: Option<&Endpoint>, answer: &RoutingResponse) {
-        let Some(id) = cluster_of(answer).ok().filter(|_| self.is_open()) else { return };
-        // Release 0.3 names no links.
-        self.has_met_link |= !answer.links.is_empty() || answer.topics.iter().any(|topic| topic.link_turn > 0);
+        let Some(id) = cluster_of(answer).ok().filter(|_| !self.unheard.is_empty()) else { return };
         let advertised = answer.brokers.iter().filter_map(|broker| Endpoint::try_from(broker.client.clone()?).ok());
         let mut is_listed = from.is_some();
         for address in advertised.chain(from.cloned()) {
@@ -76,6 +70,7 @@ impl Home {
         let first = *self.cluster.get_or_insert(id);
         if is_listed && first != id {
             self.state = State::Ambiguous([first, id]);
+            self.unheard.clear();
         } else if self.unheard.is_empty() {
             self.state = State::Known;
         }
@@ -83,19 +78,15 @@ impl Home {
 
     /// The addresses that are still unheard were asked in vain.
     pub(crate) fn note_silence(&mut self) {
-        if self.is_open() && self.cluster.is_some() {
-            self.state = if self.has_met_link { State::Incomplete } else { State::Known };
+        if self.is_unasked() && self.cluster.is_some() {
+            self.state = State::Known;
         }
     }
 
-    /// Refuses a topic in no link if the addresses have been asked, and have shown no home.
+    /// Refuses a topic in no link if the addresses have led to two clusters.
     pub(crate) fn check(&self, topic: &str) -> Result<(), Error> {
         match self.state {
             State::Unasked | State::Known => Ok(()),
-            State::Incomplete => {
-                let silent = self.unheard.iter().map(show_address).collect();
-                Err(Error::HomeUnknown { topic: topic.to_owned(), silent })
-            }
             State::Ambiguous(clusters) => Err(Error::AmbiguousTopic { topic: topic.to_owned(), clusters }),
         }
     }

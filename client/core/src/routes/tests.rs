@@ -451,14 +451,22 @@ fn local_after(routes: &mut Routes, answers: Vec<(u128, Said)>) -> Result<u128, 
 }
 
 #[test]
-fn a_silent_address_that_may_be_the_peers_holds_back_only_topics_in_no_link() {
+fn a_dead_alias_does_not_stop_a_linked_cluster() {
     for first in [east_with_local(), east_with_local().without_links()] {
-        let mut routes = started_at([EAST, 99], first);
+        let mut routes = started_at([98, 99], first.clone());
         assert_eq!((used_in(&routes, "t"), routes.topic("local")), (EAST, None));
-        let outcome = local_after(&mut routes, Vec::new());
-        assert!(matches!(outcome, Err(Error::HomeUnknown { silent, .. }) if silent == ["99:9002"]));
-        assert_eq!(local_after(&mut routes, vec![(99, east_with_local())]).expect("it was an alias"), EAST);
+        assert_eq!(local_after(&mut routes, vec![(98, first)]).expect("one cluster has answered"), EAST);
     }
+}
+
+#[test]
+fn a_silent_address_that_turns_out_to_be_the_peers_stops_only_new_names() {
+    let mut routes = started_at([EAST, WEST], east_with_local());
+    assert_eq!(local_after(&mut routes, Vec::new()).expect("one cluster has answered"), EAST);
+    hear(&mut routes, from(WEST).mirrors("dr", 1, EAST));
+    hear(&mut routes, from(EAST).topic("late", 6).owns("dr", 1, WEST));
+    assert!(matches!(routes.check_home("late"), Err(Error::AmbiguousTopic { .. })));
+    assert_eq!(local_after(&mut routes, Vec::new()).expect("it is in use"), EAST);
 }
 
 #[test]
@@ -488,7 +496,7 @@ fn addresses_that_one_cluster_advertises_need_not_be_asked() {
     let bootstrap = [broker_of(EAST), Endpoint { port: 9001, ..broker_of(EAST) }];
     let mut routes = Routes { home: Home::among(&bootstrap), ..Routes::new() };
     hear(&mut routes, east_with_local());
-    assert_eq!((used_in(&routes, "local"), routes.home.unheard().count()), (EAST, 0));
+    assert_eq!((used_in(&routes, "local"), routes.home.is_certain()), (EAST, true));
 }
 
 fn broker_of(cluster: u128) -> Endpoint {

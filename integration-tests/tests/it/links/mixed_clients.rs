@@ -83,10 +83,10 @@ async fn commit(producer: &mut Producer, topics: &[&str]) -> Result<(), Transact
 fn a_transactional_producer_follows_a_failover_although_it_has_used_a_topic_outside_the_link() {
     let (pair, runtime) = (with_namesakes(), runtime());
     let Pair { east, west, .. } = &pair;
+    // So that the producer begins in east.
     west.kill_all();
     let mut producer = runtime.block_on(in_time(async {
         let config = ProducerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).expect("addresses");
-        let config = config.set("home.cluster", &east.id().to_string()).expect("an id");
         let mut producer = Producer::new(config.set("transactional.id", "shop.till").expect("a name"));
         commit(&mut producer, &TOPICS).await.expect("both are here");
         producer
@@ -119,7 +119,7 @@ fn a_client_whose_bootstrap_addresses_are_silent_does_not_use_the_local_topics_o
 }
 
 #[test]
-fn a_client_with_addresses_of_both_clusters_needs_a_home_for_a_topic_in_no_link() {
+fn a_client_with_addresses_of_both_clusters_refuses_a_topic_in_no_link_if_both_answer() {
     let (pair, runtime) = (with_namesakes(), runtime());
     let both = [pair.east.bootstrap(), pair.west.bootstrap()].join(",");
     let start = || Producer::new(ProducerConfig::new(&both).expect("addresses"));
@@ -132,10 +132,7 @@ fn a_client_with_addresses_of_both_clusters_needs_a_home_for_a_topic_in_no_link(
     }));
     pair.east.kill_all();
     runtime.block_on(in_time(async {
-        let refused = start().prepare(&"stock".into(), Duration::from_secs(5)).await;
-        assert!(matches!(refused, Err(Error::HomeUnknown { .. })), "{refused:?}");
-        let config = ProducerConfig::new(&both).expect("addresses");
-        let producer = Producer::new(config.set("home.cluster", &pair.west.id().to_string()).expect("an id"));
+        let producer = start();
         let sent = producer.send(ProducerRecord::new("stock", "101".to_owned())).await;
         sent.expect("it is taken").await.expect("it is written");
     }));
