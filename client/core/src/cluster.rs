@@ -201,10 +201,8 @@ impl Cluster {
             let outcome = tokio::select! {
                 biased;
                 Some(topic) = self.once_known(name) => return Ok(topic),
-                outcome = self.refresh_for(name, place) => outcome,
+                outcome = self.refresh_for(name, place, start + within_ms) => outcome,
             };
-            let left_ms = (start + within_ms).saturating_sub(self.0.clock.now());
-            let outcome = self.place_at_home(name, left_ms).await.and(outcome);
             if let Some(topic) = self.routes().topic(name) {
                 return Ok(topic.clone());
             }
@@ -229,9 +227,14 @@ impl Cluster {
     }
 
     /// Waits for a refresh of the cluster in which a topic is looked up and, if that has not placed it, for one of the home.
-    async fn refresh_for(&self, name: &str, place: ClusterNo) -> Result<(), Error> {
-        self.refresh_all(place).await?;
-        if self.routes().may_be_at_home(name) { self.refresh_all(FIRST).await } else { Ok(()) }
+    async fn refresh_for(&self, name: &str, place: ClusterNo, deadline: Millis) -> Result<(), Error> {
+        let outcome = self.refresh_all(place).await;
+        self.place_at_home(name, deadline.saturating_sub(self.0.clock.now())).await.and(outcome)?;
+        if self.routes().may_be_at_home(name) {
+            self.refresh_all(FIRST).await?;
+            self.edit_routes(|routes| routes.settle_unless_at_home(name));
+        }
+        self.routes().check_home(name)
     }
 
     /// Like [`Cluster::topic`], but refreshes a known routing first: the topic may have grown, or its name may belong to another one.

@@ -1,7 +1,7 @@
 //! Keeps a client from the namesakes of its topics in no link. Pure.
 //!
-//! A new name stands for such a topic only in the [home](super::home). While there is none it stands for no topic, because a guess
-//! could write to the wrong one.
+//! A new name stands for such a topic only in the [home](super::home), unless no option names that and it has no such topic. While there
+//! is no home the name stands for no topic, because a guess could write to the wrong one.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::{FIRST, Routes};
@@ -47,6 +47,13 @@ impl Routes {
     pub(crate) fn settle_at_home(&mut self, name: &str) {
         if self.is_new_and_unlinked(name) && !self.may_have_namesake(name) {
             self.settle(name, FIRST);
+        }
+    }
+
+    /// The home has just answered. If it has no topic of this new name, uses that of the main cluster, which `home.cluster` forbids.
+    pub(crate) fn settle_unless_at_home(&mut self, name: &str) {
+        if !self.has_home && self.may_be_at_home(name) && self.clusters[FIRST].topic(name).is_none() {
+            self.settle(name, self.main);
         }
     }
 

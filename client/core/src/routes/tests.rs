@@ -219,6 +219,18 @@ fn a_client_that_has_moved_on_still_means_the_local_topic_of_its_first_cluster()
 }
 
 #[test]
+fn a_client_that_has_moved_on_uses_a_local_topic_that_its_home_lacks_unless_an_option_names_the_home() {
+    for has_home in [false, true] {
+        let mut routes = Routes { has_home, ..split() };
+        routes.move_coordinator(1);
+        hear(&mut routes, from(WEST).topic("late", 5).owns("dr", 2, EAST));
+        hear(&mut routes, from(EAST).lacks("late").mirrors("dr", 2, WEST));
+        routes.settle_unless_at_home("late");
+        assert_eq!(routes.topic("late").is_none(), has_home);
+    }
+}
+
+#[test]
 fn a_client_that_has_followed_a_deleted_link_takes_neither_copy_of_a_new_name() {
     let mut routes = split();
     routes.move_coordinator(1);
