@@ -37,7 +37,8 @@ impl Coordinator {
         loop {
             let node = self.node()?;
             let answer = match self.vet(&node).await {
-                Ok(()) if self.cluster.routes().may_group_be_at_former_owner() => {
+                Ok(()) if self.cluster.routes().holds_back_group(node.endpoint()) => {
+                    *self.known.lock() = None;
                     self.cluster.refresh_soon();
                     let text = "the group may have followed some of its topics to another cluster";
                     return Err(ApiError::new(ErrorCode::LinkClosed, text));

@@ -431,6 +431,13 @@ impl Routes {
         self.owners_elsewhere().any(|(_, has_group)| has_group != Some(false))
     }
 
+    /// Whether the group's requests must not go to this node for now. Under release 0.3 a lost owner would hold them back for ever, so
+    /// the new one's brokers may be asked.
+    pub(crate) fn holds_back_group(&self, address: &Endpoint) -> bool {
+        let is_new_owner = self.clusters[self.main].links.is_empty() && self.is_outside(self.main, address);
+        self.may_group_be_at_former_owner() && !is_new_owner
+    }
+
     /// The clusters that have taken a topic of the group from the main one, and whether its link has the group. The owner's word counts,
     /// or else the main cluster's. Release 0.3 does not say. There it is open until the main cluster has heard of the switch, after
     /// which that refuses a linked group by itself.

@@ -328,9 +328,10 @@ fn a_group_goes_on_at_a_former_owner_unless_the_lost_link_is_known_to_have_it() 
 }
 
 #[test]
-fn under_release_0_3_a_group_waits_until_its_former_owner_has_heard_of_the_switch() {
+fn under_release_0_3_a_group_avoids_its_former_owner_until_that_has_heard_of_the_switch() {
     let mut routes = member([east_with_local().without_links(), west_after_failover().without_links()]);
-    assert!(routes.may_group_be_at_former_owner());
+    assert!(routes.holds_back_group(&broker_of(EAST)) && routes.holds_back_group(&broker_of(99)));
+    assert!(!routes.holds_back_group(&broker_of(WEST)), "east may be lost for good");
     hear(&mut routes, from(EAST).topic("local", 4).mirrors("dr", 2, WEST).topic("t", 7).without_links());
     assert_eq!((routes.main(), routes.may_group_be_at_former_owner()), (0, false));
 }
