@@ -9,7 +9,7 @@
 //!   a topic of the group has followed the group's link, or the last of the topics that it follows has left.
 //! * A linked group moves in the same step as its topic, so offsets of the new owner's records are never sent to the former one.
 //! * A group or a transactional id is never sought at an owner whose turn is known to be over.
-//! * A new name stands for a topic in no link outside the client's home only if that has said that it has none, and no option names it.
+//! * A new name never stands for the namesake of a topic in no link that the home has, or may have while it is silent.
 //! * An admin is stationary: it knows one cluster, and so do the readers and writers that share its routes.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
