@@ -108,6 +108,10 @@ impl Coordinator {
         if settings.keeps_lineage && !self.settings.keeps_lineage {
             self.upgraded_at = Some(now.mono);
         }
+        // A cluster leaves a prefix because another one has given out the same ids.
+        if settings.producer_prefix != self.settings.producer_prefix {
+            self.ids.discard();
+        }
         self.settings = settings;
     }
 

@@ -16,6 +16,10 @@ impl ProducerIds {
         self.ranges.push(ids);
     }
 
+    pub(crate) fn discard(&mut self) {
+        self.ranges.clear();
+    }
+
     pub(crate) fn take(&mut self) -> Option<i64> {
         self.ranges.retain(|ids| !ids.is_empty());
         self.ranges.first_mut()?.next()

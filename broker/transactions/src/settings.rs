@@ -23,6 +23,8 @@ pub struct Settings {
     pub lossless_since: Option<LeaderEpoch>,
     /// The time of the latest one that may have lost records, in ms since 1970.
     pub lossy_at_ms: Option<u64>,
+    /// The prefix of the producer ids that the cluster gives out.
+    pub producer_prefix: u16,
 }
 
 impl Default for Settings {
@@ -36,6 +38,7 @@ impl Default for Settings {
             keeps_lineage: false,
             lossless_since: None,
             lossy_at_ms: None,
+            producer_prefix: 0,
         }
     }
 }

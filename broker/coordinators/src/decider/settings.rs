@@ -38,6 +38,7 @@ pub(super) fn of_transactions(image: &MetadataImage) -> transactions::Settings {
         keeps_lineage: image.cluster.allows(Feature::TransactionOutcomes),
         lossless_since: image.cluster.lossless_since,
         lossy_at_ms: image.cluster.lossy_at_ms,
+        producer_prefix: image.cluster.producer_prefix(),
     }
 }
 

@@ -81,6 +81,15 @@ fn a_producer_is_not_given_an_id_that_the_broker_does_not_have_yet() {
 }
 
 #[test]
+fn no_producer_is_given_an_id_from_before_the_prefix_changed() {
+    let mut world = World::new();
+    world.settings.producer_prefix += 1;
+    world.coordinator.configure(world.settings.clone(), world.now());
+    assert_eq!(world.init(None), Err(14));
+    assert_eq!(world.init(None), Ok((1_200, 0)), "the first block began at 1,000");
+}
+
+#[test]
 fn requests_that_make_no_sense_are_refused() {
     let mut world = World::new();
     let mut refuse = |change: fn(&mut InitProducerIdRequest)| {

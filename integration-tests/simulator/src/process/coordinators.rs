@@ -150,6 +150,7 @@ impl Coordinator for transactions::Coordinator {
             keeps_lineage: image.cluster.allows(Feature::TransactionOutcomes),
             lossless_since: image.cluster.lossless_since,
             lossy_at_ms: image.cluster.lossy_at_ms,
+            producer_prefix: image.cluster.producer_prefix(),
             ..Default::default()
         }
     }
