@@ -9,7 +9,7 @@ use protocol::limits::LINKS_MAX;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, PeerKind, Terms};
 use protocol::rpc::links;
-use protocol::rpc::pb::admin::v1::{LinkRecord, change_link_request::Change};
+use protocol::rpc::pb::admin::v1::{ChangeLinkRequest, LinkRecord, change_link_request::Change};
 use protocol::rpc::pb::link::v1::{InspectRequest, PeerResponse, peer_request};
 use protocol::rpc::pb::links::v1::{CreateLinkRequest, CreateLinkResponse, coordinator_response::Response};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use crate::catalog::suspension;
 use crate::context::{Out, command};
 use crate::effects::{Done, JobId, RequestId};
 use crate::exchange::{Incoming, inspected};
-use crate::inspect;
+use crate::{inspect, prefixes};
 
 /// The request for which an end of a link was created.
 #[derive(Debug)]
@@ -64,11 +64,12 @@ fn terms_of(request: &CreateLinkRequest) -> Result<Terms, ApiError> {
     Ok(Terms { revision: 1, ..links::terms(&request.terms.clone().unwrap_or_default())? })
 }
 
-/// Gives the command for a new end, whose record is checked like one from outside.
-fn set(out: &mut Out, link: &Link) -> Result<JobId, ApiError> {
+/// Gives the command for a new end, whose record is checked like one from outside. It also does what `leaving` says about prefixes.
+fn set(out: &mut Out, link: &Link, leaving: Option<ChangeLinkRequest>) -> Result<JobId, ApiError> {
     let record = LinkRecord::from(link);
     links::link(&record)?;
-    Ok(out.command(link.id, command(link, Change::Set(record))))
+    let ChangeLinkRequest { peer_prefix, prefixes, .. } = leaving.unwrap_or_default();
+    Ok(out.command(link.id, ChangeLinkRequest { peer_prefix, prefixes, ..command(link, Change::Set(record)) }))
 }
 
 impl Creations {
@@ -135,7 +136,7 @@ impl Creations {
             access: suspension::initial(image, false),
             ..Link::default()
         };
-        self.stages.insert(link.id, Stage::Setting(set(out, &link)?, Created::Source(Box::new(incoming))));
+        self.stages.insert(link.id, Stage::Setting(set(out, &link, None)?, Created::Source(Box::new(incoming))));
         Ok(())
     }
 
@@ -205,6 +206,8 @@ fn judge(
         out.reply_now(id, Ok(Response::Create(response)));
         return Ok(None);
     }
+    // Producers that are restarted once the link exists must not get the prefix that clashes again.
+    let leaving = prefixes::command(image, &identity).filter(|command| command.peer_prefix != 0);
     let link = Link {
         id: link,
         name: request.name.clone(),
@@ -217,5 +220,5 @@ fn judge(
         access: suspension::of_new_mirror(image, suspension::initial(image, request.allow_wider_access)),
         ..Link::default()
     };
-    Ok(Some(Stage::Setting(set(out, &link)?, Created::Mirror(id, response))))
+    Ok(Some(Stage::Setting(set(out, &link, leaving)?, Created::Mirror(id, response))))
 }
