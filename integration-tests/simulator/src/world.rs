@@ -28,7 +28,8 @@ use broker_membership::lifecycle::rejoining::Rejoining;
 use broker_replica::input::Input;
 use protocol::error::ApiError;
 use protocol::ids::{BatchNo, BrokerId, Millis, TopicPartition};
-use protocol::metadata::record::{ClusterFormed, Fact};
+use protocol::metadata::cluster::ClusterImage;
+use protocol::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX};
 use protocol::rpc::commands::AdminOutcome;
 use protocol::timers::Timers;
 use std::cmp::Reverse;
@@ -575,6 +576,12 @@ fn is_ack(message: &ToBroker) -> bool {
 
 pub(super) fn uuid(rng: &mut Random) -> Uuid {
     Uuid::from_u64_pair(rng.number(), rng.number() | 1)
+}
+
+/// The first prefix of producer ids in the cluster that [`World::new`] forms from this seed.
+pub(super) fn first_prefix(seed: u64) -> u16 {
+    let cluster_id = uuid(&mut Random::new(seed));
+    ClusterImage { cluster_id, metadata_version: METADATA_VERSION_MAX, ..ClusterImage::default() }.producer_prefix()
 }
 
 #[cfg(test)]

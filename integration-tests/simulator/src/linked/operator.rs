@@ -30,6 +30,9 @@ pub(super) const NAME: &str = "dr";
 /// The problem by which a mirror reports that it has set a log aside and copied it anew. It stays for a day.
 pub(super) const OVERTAKEN: &str = "link-overtaken";
 
+/// The field by which a refusal says that both clusters may have given out the same producer ids.
+const SAME_PRODUCER_IDS: &str = "producer-ids";
+
 /// From the warning that the old owner is not under its bound, as it is for a moment after a switchover.
 const STILL_WRITES: &str = "takes writes until it hears";
 
@@ -85,6 +88,8 @@ pub(super) struct Operator {
     last_call: u64,
     /// The terms of the link that it has deleted, and whether it is still clearing up after that.
     pub(super) removed: Option<(LinkTerms, bool)>,
+    /// The mirror that has refused the link because of its producer ids, while its producers are stopped for that.
+    accepts_clash_in: Option<Side>,
     next_incident_at: Millis,
     /// The cluster that should fail over.
     fails_over: Option<Side>,
@@ -144,6 +149,7 @@ impl Pair {
             self.create();
             return Ok(());
         }
+        self.restart_producers();
         self.change_terms();
         if self.has(Variation::Rights) {
             self.change_rights();
@@ -221,9 +227,28 @@ impl Pair {
         let terms = self.operator.removed.clone().map_or(terms, |(terms, _)| terms);
         let (name, peer) = (NAME.to_owned(), crate::process::PEER.to_owned());
         self.note(format_args!("the operator creates the link"));
+        let allow_same_producer_ids = self.operator.accepts_clash_in.is_some();
         let request =
-            CreateLinkRequest { name, peer, terms: Some(terms), allow_same_producer_ids: true, ..Default::default() };
+            CreateLinkRequest { name, peer, terms: Some(terms), allow_same_producer_ids, ..Default::default() };
         self.command(self.laws.owner().other(), Request::Create(request), Asked::Command);
+    }
+
+    /// Stops the producers of the mirror, so that the next command can accept the clash. All transactional ones start at the owner.
+    fn accept_clash(&mut self, mirror: Side) {
+        self.note(format_args!("the operator stops the producers of {mirror}"));
+        self.operator.accepts_clash_in = Some(mirror);
+        self.producers.iter_mut().for_each(|producer| producer.stop_if_in(mirror));
+    }
+
+    /// Starts them again once all brokers that run there know the link.
+    fn restart_producers(&mut self) {
+        let Some(mirror) = self.operator.accepts_clash_in else { return };
+        let mut running = self.worlds[mirror].nodes.values().filter_map(|node| node.process.as_ref());
+        if running.all(|process| link_in(process.image()).is_some()) {
+            self.note(format_args!("the operator starts the producers of {mirror} again"));
+            self.operator.accepts_clash_in = None;
+            self.producers.iter_mut().for_each(|producer| producer.is_stopped = false);
+        }
     }
 
     fn switch(&mut self, side: Side, kind: SwitchKind, dry_run: bool) {
@@ -284,6 +309,9 @@ impl Pair {
         let Some(asked) = self.operator.asked.remove(&number) else { return };
         if outcome.as_ref().is_err_and(|error| error.code.effect() == Effect::None) {
             self.operator.failover_calls.remove(&number);
+        }
+        if outcome.as_ref().is_err_and(|error| error.field == SAME_PRODUCER_IDS) {
+            self.accept_clash(side);
         }
         let response = match outcome {
             Ok(LinkResponse::Coordinator(CoordinatorResponse { response: Some(response) })) => response,
@@ -554,5 +582,40 @@ impl Pair {
         for (at, _) in named(EVENTS).chain(newest) {
             self.trim(side, at, |committed| committed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::features::{Feature, Selection};
+    use crate::simulation::Simulation;
+    use crate::trace::Detail;
+
+    fn pair(run: &Simulation) -> &Pair {
+        run.link.as_ref().expect("the plan has a link")
+    }
+
+    /// Runs until `holds` is true, and returns the prefixes of both clusters.
+    fn prefixes_once(run: &mut Simulation, holds: impl Fn(&Pair) -> bool) -> [u16; 2] {
+        while !holds(pair(run)) {
+            assert!(run.now < 40_000, "it has not happened");
+            assert_eq!(run.go(run.now + 1), Ok(()));
+        }
+        Side::BOTH.map(|side| pair(run).worlds[side].quorum.image.cluster.producer_prefix())
+    }
+
+    #[test]
+    fn a_link_between_equal_prefixes_is_refused_and_then_accepted_with_a_restart_of_producers() {
+        let mut plan = Selection::only(&[Feature::Link]).plan(1);
+        plan.faults_from_ms = 40_000;
+        plan.link.iter_mut().for_each(|link| link.variations = vec![Variation::EqualPrefixes]);
+        let mut run = Simulation::new(plan, Detail::None);
+        let [east, west] = prefixes_once(&mut run, |it| it.operator.accepts_clash_in.is_some());
+        assert_eq!((east, pair(&run).state(Side::West)), (west, None));
+        assert!(pair(&run).producers[1].is_stopped);
+        let [_, moved] = prefixes_once(&mut run, |it| it.state(Side::West).is_some());
+        assert!(moved > west, "the mirror leaves the prefix with the creation");
+        prefixes_once(&mut run, |it| !it.producers[1].is_stopped);
     }
 }

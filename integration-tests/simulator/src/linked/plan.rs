@@ -10,6 +10,7 @@ use crate::draw::{durable_topic, stream, topic};
 use crate::faults::Fault;
 use crate::plan::{DURATION_MAX_MS, EVENTS, INPUT, LEDGER, LOOSE, LoadPlan, NetPlan, Plan, TABLE, TopicPlan, within};
 use crate::random::Random;
+use crate::world::first_prefix;
 use protocol::ids::Millis;
 use protocol::metadata::names::{LINKS_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use serde::{Deserialize, Serialize};
@@ -235,8 +236,15 @@ pub(crate) fn add_topic_changes(plan: &mut Plan, rng: &mut Random) {
 impl LinkPlan {
     /// The plan of one of the two clusters.
     pub(super) fn cluster(&self, whole: &Plan, side: Side) -> Plan {
-        let mut plan = whole.with_seed(stream(whole.seed, side.name()).number());
+        let mut seeds = stream(whole.seed, side.name());
+        let mut plan = whole.with_seed(seeds.number());
         if side == Side::West {
+            if self.variations.contains(&Variation::EqualPrefixes) {
+                let of_east = first_prefix(self.cluster(whole, Side::East).seed);
+                while first_prefix(plan.seed) != of_east {
+                    plan.seed = seeds.number();
+                }
+            }
             self.west.clone().apply_to(&mut plan);
             if whole.is_mixed() {
                 // Goals, observers and spares were drawn for one layout.

@@ -30,6 +30,8 @@ pub(super) struct Producer {
     acknowledged: Option<u64>,
     side: Side,
     follows: bool,
+    /// By the operator.
+    pub(super) is_stopped: bool,
     id: Option<i64>,
     sequences: BTreeMap<TopicPartition, i32>,
     /// Where it has written under this id while the topic was outside the link. One cluster lacks those batches.
@@ -50,6 +52,7 @@ impl Producer {
             acknowledged: None,
             side,
             follows: number >= 2,
+            is_stopped: false,
             id: None,
             sequences: BTreeMap::new(),
             apart: BTreeSet::new(),
@@ -62,6 +65,13 @@ impl Producer {
     /// Whether its writes have to succeed while this cluster is the owner.
     pub(super) fn is_served_by(&self, owner: Side) -> bool {
         self.follows || self.side == owner
+    }
+
+    /// Ends its process if it is connected to this cluster. The next one asks for a new id.
+    pub(super) fn stop_if_in(&mut self, side: Side) {
+        if self.side == side {
+            (self.is_stopped, self.id, self.batch) = (true, None, None);
+        }
     }
 
     /// The input whose offset a connector may write now. Its batch may instead have been postponed, replaced or refused for good.
@@ -95,6 +105,9 @@ impl Pair {
     pub(super) fn produce(&mut self, number: usize) {
         if self.is_quiet {
             return;
+        }
+        if self.producers[number].is_stopped {
+            return self.after(100, PairEvent::Turn(Application::Producer(number)));
         }
         if self.producers[number].follows {
             self.producers[number].side = self.followed(Application::Producer(number), self.producers[number].side, 5);

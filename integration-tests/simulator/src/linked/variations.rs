@@ -64,8 +64,13 @@ planted::listed! {
         /// In the end, a link without a backup is throttled below its load, and then has to keep up under a higher throttle.
         /// Throughout, brokers use the shares of a throttle that others leave.
         Throttled,
+        /// Without a backup of the west, both clusters begin with the same prefix of producer ids.
+        EqualPrefixes,
     }
 }
+
+/// How often [`Variation::EqualPrefixes`] is drawn. Seldom, because the others need plans in which the link is accepted at once.
+const EQUAL_PREFIXES_PERCENT: u64 = 5;
 
 /// The events which show that a variation did its work.
 pub(crate) const VARIED: &[Sometimes] = &[
@@ -101,7 +106,11 @@ impl LinkPlan {
 pub(crate) fn add_variations(plan: &mut Plan) {
     let seed = plan.seed;
     if let Some(link) = &mut plan.link {
-        link.variations = Variation::ALL.into_iter().filter(|it| is_drawn(seed, it)).collect();
+        let has_equal_prefixes =
+            link.west.backup.is_none() && stream(seed, "equal prefixes").chance(EQUAL_PREFIXES_PERCENT);
+        let has =
+            |it: &Variation| if *it == Variation::EqualPrefixes { has_equal_prefixes } else { is_drawn(seed, it) };
+        link.variations = Variation::ALL.into_iter().filter(has).collect();
         if link.variations.contains(&Variation::Connector) {
             plan.topics.push(durable_topic(POSITIONS, 1).with(&[("cut.order", "before")]));
         }
