@@ -208,17 +208,12 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::draw::basic_plan;
-    use crate::plan::Plan;
-    use crate::trace::{Detail, Trace};
+    use crate::testing::{begun, calm_plan};
 
     #[test]
     fn a_feed_reaches_only_the_process_that_opened_it() {
         for restarts in [0, 1] {
-            let (brokers, controllers, clocks) = (vec![0; 3], vec![0; 3], vec![1_000; 6]);
-            let plan = Plan { brokers, controllers, clocks, buggify: 0, faults_from_ms: 40_000, ..basic_plan(1) };
-            let (id, mut world) = (BrokerId(1), World::new(plan, Trace::new("", Detail::None)));
-            world.begin();
+            let (id, mut world) = (BrokerId(1), begun(calm_plan()));
             assert_eq!(world.go(world.now + 1), Ok(()));
             // The controller that the broker asks first does not answer.
             let asked = world.process(id).expect("it has started").feed.source;

@@ -106,23 +106,11 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::draw::{basic_plan, durable_topic};
-    use crate::plan::{MAIN, Plan};
-    use crate::trace::{Detail, Trace};
+    use crate::testing::calm_world;
 
     #[test]
     fn health_names_the_damage_that_a_scrubber_has_left_until_it_is_gone() {
-        let plan = Plan {
-            brokers: vec![0; 3],
-            controllers: vec![0; 3],
-            clocks: vec![1_000; 6],
-            buggify: 0,
-            faults_from_ms: 40_000,
-            topics: vec![durable_topic(MAIN, 1)],
-            ..basic_plan(1)
-        };
-        let mut world = World::new(plan, Trace::new("", Detail::None));
-        world.begin();
+        let mut world = calm_world(1);
         let mut is_named = |damage: &str, until: Millis| {
             world.nodes.get_mut(&BrokerId(2)).expect("planned").monitor.unmended_damage = damage.to_owned();
             assert_eq!(world.go(until), Ok(()));

@@ -51,6 +51,8 @@ mod simulation;
 mod sites;
 mod sometimes;
 mod tally;
+#[cfg(test)]
+mod testing;
 mod told;
 mod trace;
 mod traffic;

@@ -180,25 +180,14 @@ fn comparable(image: &MetadataImage, newest: &MetadataImage) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::draw::{basic_plan, durable_topic};
     use crate::laws::Law;
-    use crate::plan::{MAIN, Plan};
-    use crate::trace::{Detail, Trace};
+    use crate::plan::MAIN;
+    use crate::testing::calm_world;
     use broker_engine::partition::set_aside::dismiss;
 
     #[test]
     fn the_records_of_a_topic_that_a_recovery_has_lost_must_be_reported() {
-        let plan = Plan {
-            brokers: vec![0; 3],
-            controllers: vec![0; 3],
-            clocks: vec![1_000; 6],
-            buggify: 0,
-            faults_from_ms: 40_000,
-            topics: vec![durable_topic(MAIN, 1)],
-            ..basic_plan(1)
-        };
-        let mut world = World::new(plan, Trace::new("", Detail::None));
-        world.begin();
+        let mut world = calm_world(1);
         assert_eq!(world.go(8_000), Ok(()));
         let survivor = world.quorum.history().rfind(|image| image.topics.by_name(MAIN).is_none()).cloned();
         assert_eq!((world.recover_from(survivor), world.go(18_000)), (Ok(true), Ok(())));

@@ -223,17 +223,14 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::draw::basic_plan;
-    use crate::plan::Plan;
+    use crate::testing::calm_plan;
     use crate::trace::{Detail, Trace};
     use protocol::metadata::configs::BALANCE_PAUSED;
     use protocol::rpc::pb::admin::v1::ResourceKind;
 
     #[test]
     fn batches_reach_all_brokers_at_once_after_a_failover_in_a_drill() {
-        let (brokers, controllers, clocks) = (vec![0; 3], vec![0; 3], vec![1_000; 6]);
-        let plan = Plan { brokers, controllers, clocks, buggify: 0, faults_from_ms: 40_000, ..basic_plan(1) };
-        let mut world = World::new(plan, Trace::new("", Detail::None));
+        let mut world = World::new(calm_plan(), Trace::new("", Detail::None));
         world.net.calm();
         world.begin();
         assert_eq!(world.go(8_000), Ok(()));

@@ -587,17 +587,11 @@ pub(super) fn first_prefix(seed: u64) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::draw::{basic_plan, durable_topic};
-    use crate::plan::MAIN;
-    use crate::trace::Detail;
+    use crate::testing::calm_world;
 
     #[test]
     fn a_flush_that_is_reported_late_holds_up_only_its_own_partition() {
-        let (brokers, controllers, clocks) = (vec![0; 3], vec![0; 3], vec![1_000; 6]);
-        let topics = vec![durable_topic(MAIN, 2)];
-        let plan = Plan { brokers, controllers, clocks, topics, buggify: 0, faults_from_ms: 40_000, ..basic_plan(1) };
-        let (id, mut world) = (BrokerId(1), World::new(plan, Trace::new("", Detail::None)));
-        world.begin();
+        let (id, mut world) = (BrokerId(1), calm_world(2));
         assert_eq!(world.go(8_000), Ok(()));
         let at = world.quorum.image.topics.replicas_on(id).next().expect("every broker has replicas");
         for is_late in [false, true] {

@@ -76,26 +76,14 @@ impl Causes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::draw::{basic_plan, durable_topic};
-    use crate::plan::{MAIN, Plan};
-    use crate::trace::{Detail, Trace};
-    use crate::world::World;
+    use crate::plan::MAIN;
+    use crate::testing::calm_world;
     use protocol::metadata::record::{ConfigResource, ConfigSet, Fact, PartitionChange, PartitionsChanged};
     use protocol::testing::applied;
 
     #[test]
     fn a_stricter_rule_counts_only_once_the_isr_has_met_it() {
-        let plan = Plan {
-            brokers: vec![0; 3],
-            controllers: vec![0; 3],
-            clocks: vec![1_000; 6],
-            buggify: 0,
-            faults_from_ms: 40_000,
-            topics: vec![durable_topic(MAIN, 1)],
-            ..basic_plan(1)
-        };
-        let mut world = World::new(plan, Trace::new("", Detail::None));
-        world.begin();
+        let mut world = calm_world(1);
         assert_eq!(world.go(8_000), Ok(()));
         let mut image = world.quorum.image.clone();
         let topic = image.topics.by_name(MAIN).expect("it was planned").id;

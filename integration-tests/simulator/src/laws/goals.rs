@@ -93,24 +93,14 @@ fn fail_together(world: &World, failure: Goal, one: BrokerId, other: BrokerId) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::draw::{basic_plan, durable_topic};
+    use crate::draw::durable_topic;
     use crate::plan::{MAIN, Plan};
-    use crate::trace::{Detail, Trace};
+    use crate::testing::{begun, calm_plan};
 
     #[test]
     fn a_goal_is_not_true_if_two_brokers_share_a_rack_unknown_to_the_controllers() {
-        let plan = Plan {
-            brokers: vec![0; 3],
-            controllers: vec![0; 3],
-            clocks: vec![1_000; 6],
-            buggify: 0,
-            faults_from_ms: 40_000,
-            topics: vec![durable_topic(MAIN, 1)],
-            configs: [("survive".to_owned(), "rack".to_owned())].into(),
-            ..basic_plan(1)
-        };
-        let mut world = World::new(plan, Trace::new("", Detail::None));
-        world.begin();
+        let configs = [("survive".to_owned(), "rack".to_owned())].into();
+        let mut world = begun(Plan { topics: vec![durable_topic(MAIN, 1)], configs, ..calm_plan() });
         assert_eq!(world.go(8_000), Ok(()));
         assert!(world.laws.tally.seen.contains_key(&Sometimes::GoalFoundTrue));
         world.plan.racks = vec![1, 1, 2];

@@ -1,0 +1,23 @@
+//! Small clusters for the tests of the simulator itself. No run uses them.
+
+use crate::draw::{basic_plan, durable_topic};
+use crate::plan::{MAIN, Plan};
+use crate::trace::{Detail, Trace};
+use crate::world::World;
+
+/// Three brokers and three controllers in one data centre, with right clocks, and without faults for 40 s.
+pub(super) fn calm_plan() -> Plan {
+    let (brokers, controllers, clocks) = (vec![0; 3], vec![0; 3], vec![1_000; 6]);
+    Plan { brokers, controllers, clocks, buggify: 0, faults_from_ms: 40_000, ..basic_plan(1) }
+}
+
+/// A cluster of [`calm_plan`] that has just begun. Its only topic is [`MAIN`].
+pub(super) fn calm_world(partitions: u32) -> World {
+    begun(Plan { topics: vec![durable_topic(MAIN, partitions)], ..calm_plan() })
+}
+
+pub(super) fn begun(plan: Plan) -> World {
+    let mut world = World::new(plan, Trace::new("", Detail::None));
+    world.begin();
+    world
+}
