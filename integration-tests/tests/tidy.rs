@@ -66,6 +66,11 @@ fn no_test_sleeps_or_is_ignored() {
 }
 
 #[test]
+fn no_shipped_code_panics_on_a_closed_stream() {
+    every(rules::panicking_prints);
+}
+
+#[test]
 fn pure_code_exists_and_has_its_lints() {
     none(layout::unguarded(&files()));
 }

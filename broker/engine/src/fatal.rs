@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use transport::errln;
 
 /// Why the process must not go on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -47,7 +48,7 @@ impl Halt {
     pub fn process() -> Self {
         Self::with(|fatal| {
             tracing::error!(exit_code = fatal.exit_code(), "stopping at once: {fatal}");
-            eprintln!("seawall broker: stopping at once: {fatal}");
+            errln!("seawall broker: stopping at once: {fatal}");
             std::process::exit(fatal.exit_code());
         })
     }

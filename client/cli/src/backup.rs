@@ -16,6 +16,7 @@ use client_core::admin::wire_backup::StartBackupRequest;
 use client_core::admin::wire_backup::restore_backup_request::Moment;
 use client_core::limits::BACKUP_COMMAND_MS;
 use std::time::Duration;
+use transport::errln;
 
 const START_HELP: &str = "\
 Every broker needs the store in its configuration, as store.NAME.url and store.NAME.key.file. A backup that was stopped continues its
@@ -85,7 +86,7 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
         Verb::Start { store, plaintext, take_over } => {
             let request = StartBackupRequest { store, plaintext, take_over };
             let view = BackupStart::from(patient_admin(context)?.start_backup(request).await?);
-            view.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            view.warnings.iter().for_each(|warning| errln!("warning: {warning}"));
             context.done(&view, || text::start(&view))
         }
         Verb::Status { topics } => {

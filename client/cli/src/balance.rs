@@ -14,6 +14,7 @@ use client_core::limits::{MOVE_LOOK_MS, PROGRESS_BAR_WIDTH, PROGRESS_LINE_MS};
 use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::time::Instant;
+use transport::errln;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXIT_CODES)]
@@ -90,7 +91,7 @@ async fn await_balance(admin: &Admin, wait_ms: u64, context: &Context) -> Result
             let done = if view.state == "moving" { view.percent_done() } else { 0 };
             line.show(&format!("{} {}", bar(done), progress_text(&view)));
         } else if Instant::now() >= next_line {
-            eprintln!("{}", progress_text(&view));
+            errln!("{}", progress_text(&view));
             next_line = Instant::now() + Duration::from_millis(PROGRESS_LINE_MS);
         }
         tokio::time::sleep(Duration::from_millis(MOVE_LOOK_MS)).await;

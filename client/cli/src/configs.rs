@@ -11,6 +11,7 @@ use super::output::{cells, table};
 use crate::views::config::{Config, ConfigChange, ConfigList};
 use clap::{Args, Subcommand};
 use client_core::admin::wire;
+use transport::errln;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXIT_CODES)]
@@ -94,7 +95,7 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
         Verb::List { of } => list(&of, context).await,
         Verb::Set { pairs, of, how } if of.is_of_brokers() => {
             let (pairs, notes) = kafka_names::translate(&pairs)?;
-            notes.iter().for_each(|note| eprintln!("{note}"));
+            notes.iter().for_each(|note| errln!("{note}"));
             alter(&of, &pairs, &[], how, context).await
         }
         Verb::Unset { keys, of, how } if of.is_of_brokers() => {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
+use transport::errln;
 
 const HELP: &str = "\
 --from takes earliest, latest, an offset, a time ago (-2h), ms since 1970 (@1700000000000) or a UTC time
@@ -86,7 +87,7 @@ pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
     for (key, value) in &arguments.options {
         config = config.set(key, value)?;
     }
-    let mut consumer = Consumer::with_reports(config, Arc::new(|skipped| eprintln!("warning: {skipped}")));
+    let mut consumer = Consumer::with_reports(config, Arc::new(|skipped| errln!("warning: {skipped}")));
     let partitions = (!arguments.partitions.is_empty()).then_some(arguments.partitions.as_slice());
     let (topic, start) = (arguments.topic.as_str(), arguments.from);
     let ends = match arguments.until_end {
@@ -147,7 +148,7 @@ async fn ends(
     let latest = consumer.offsets(topic, partitions, Start::Latest).await?;
     if !latest.unleased.is_empty() {
         let partitions: Vec<String> = latest.unleased.iter().map(u32::to_string).collect();
-        eprintln!(
+        errln!(
             "warning: {topic}, partitions {}: the leaders do not reach a controller, so there may be newer records elsewhere",
             partitions.join(",")
         );
@@ -190,7 +191,7 @@ async fn print_records(
         if stop.commits.is_some_and(|due| due <= Instant::now()) {
             out.flush()?;
             if let Err(error) = consumer.commit().await {
-                eprintln!("warning: the group may read some records again: {error}");
+                errln!("warning: the group may read some records again: {error}");
             }
             stop.commits = Some(Instant::now() + COMMIT_INTERVAL);
         }
@@ -208,10 +209,7 @@ async fn print_records(
         };
         let record = match next {
             Err(Error::Undecodable { partition, offset, next, error, .. }) if stop.skip_undecodable => {
-                eprintln!(
-                    "warning: {topic}/{partition}: skipped offsets {offset} to {}: {error}",
-                    next.saturating_sub(1)
-                );
+                errln!("warning: {topic}/{partition}: skipped offsets {offset} to {}: {error}", next.saturating_sub(1));
                 consumer.seek(topic, partition, Start::Offset(next));
                 continue;
             }
@@ -259,7 +257,7 @@ async fn await_record(
         match consumer.offsets(topic, Some(&partitions), Start::Latest).await {
             Ok(latest) => expect_reachable(topic, ends, &latest)?,
             Err(error @ (Error::Timeout { .. } | Error::Unreachable { .. })) => {
-                eprintln!("warning: still waiting for {topic}: {error}");
+                errln!("warning: still waiting for {topic}: {error}");
             }
             Err(error) => return Err(error.into()),
         }
@@ -273,7 +271,7 @@ fn expect_reachable(topic: &str, ends: &BTreeMap<u32, u64>, latest: &Offsets) ->
     for (partition, end) in ends {
         if latest.unleased.contains(partition) {
             // It may have been replaced by a leader that has more.
-            eprintln!("warning: still waiting for {topic}/{partition}: its leader does not reach a controller");
+            errln!("warning: still waiting for {topic}/{partition}: its leader does not reach a controller");
         } else if let Some(now) = latest.found.get(partition).copied().flatten().filter(|now| now < end) {
             let text = format!("{topic}/{partition} ended at offset {end} when reading began, and now ends at {now}");
             return Err(Failure::new(Exit::Other, text).advise("the topic was replaced, or has lost records"));

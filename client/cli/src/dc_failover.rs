@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use survey::Survey;
 use tokio::time::Instant;
+use transport::errln;
 
 /// Partitions that a line of the table names. The JSON has all.
 const PARTITIONS_SHOWN: usize = 10;
@@ -126,7 +127,7 @@ async fn fail_over(
             let verdict = verdict_text(&plan, &survey.nodes()?, arguments);
             if !plan.doubts.is_empty() && verdict != view.verdict {
                 (view.provably_safe, view.verdict) = (false, verdict);
-                eprintln!("warning: the verdict has changed, and --force accepts that: {}", view.verdict);
+                errln!("warning: the verdict has changed, and --force accepts that: {}", view.verdict);
             }
             steps::begin(survey, &plan, lost).await?
         }
@@ -202,7 +203,7 @@ async fn report(
         Err(refusal) => return Ok(FailoverReport { verdict: refusal.to_string(), ..surveyed(survey, arguments)? }),
     };
     if let Some(warning) = super::recover::lost_schemas(&image) {
-        eprintln!("warning: {warning}");
+        errln!("warning: {warning}");
     }
     Ok(view)
 }

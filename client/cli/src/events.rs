@@ -7,6 +7,7 @@ use super::output::{cells, printable, table};
 use crate::views::backup::time;
 use crate::views::events::{Dropped, Event, EventList};
 use clap::Args;
+use transport::errln;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -28,7 +29,7 @@ pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
     context.out.show(&view, || text(&view))?;
     for Dropped { kind, until_ms } in &view.dropped {
         let (kind, until) = (printable(kind), time(*until_ms));
-        eprintln!("warning: {kind} events up to {until} are no longer kept; the controllers have logged them");
+        errln!("warning: {kind} events up to {until} are no longer kept; the controllers have logged them");
     }
     Ok(Exit::Ok)
 }

@@ -7,6 +7,7 @@ use client_core::config::ConfigError;
 use client_core::{Effect, Error};
 use protocol::error::{ApiError, ErrorCode};
 use std::process::ExitCode;
+use transport::errln;
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,9 +83,9 @@ impl Failure {
         if self.exit == Exit::Ok {
             return;
         }
-        eprintln!("error: {}", printable_lines(&self.text));
+        errln!("error: {}", printable_lines(&self.text));
         if let Some(advice) = &self.advice {
-            eprintln!("  hint: {}", printable_lines(advice));
+            errln!("  hint: {}", printable_lines(advice));
         }
     }
 }

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use client_core::admin::Listing;
 use client_core::limits::CLI_TIMEOUT_MS;
 use client_core::{Admin, Consumer, ConsumerConfig};
+use transport::errln;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXIT_CODES)]
@@ -64,7 +65,7 @@ async fn list(context: &Context) -> Result<Exit, Failure> {
     let Listing { found: view, missing } = GroupList::gather_available(&context.admin()?).await?;
     context.out.show(&view, || {
         if view.groups.is_empty() && missing.is_none() {
-            eprintln!("there are no groups; `seawall consume TOPIC --group NAME` begins one");
+            errln!("there are no groups; `seawall consume TOPIC --group NAME` begins one");
         }
         let row = |g: &Group| cells(&[&g.group, &g.state, &g.kind, &or_dash(&g.protocol_type)]);
         table(&["group", "state", "kind", "protocol"], view.groups.iter().map(row))
@@ -91,7 +92,7 @@ fn report(gaps: &[Gap]) -> Exit {
     for gap in gaps {
         exit = match gap {
             Gap::Unlisted(error) => {
-                eprintln!("warning: {error}");
+                errln!("warning: {error}");
                 Exit::Partial
             }
             Gap::Group(error) => {
@@ -100,19 +101,17 @@ fn report(gaps: &[Gap]) -> Exit {
                 failure.exit
             }
             Gap::Unleased { topic } => {
-                eprintln!(
-                    "warning: {topic}: a leader has no lease and may have been replaced, so the lag may be higher"
-                );
+                errln!("warning: {topic}: a leader has no lease and may have been replaced, so the lag may be higher");
                 // No leader has a lease while the controllers are away, and scripts must keep working then.
                 continue;
             }
             Gap::BeyondEnd(beyond) => {
-                eprintln!("warning: {beyond}");
+                errln!("warning: {beyond}");
                 // Nothing is missing from the view.
                 continue;
             }
             Gap::EndOffsets { topic, error } => {
-                eprintln!("warning: {topic}: {error}");
+                errln!("warning: {topic}: {error}");
                 Exit::Partial
             }
         };
@@ -168,7 +167,7 @@ async fn lag(names: Vec<String>, context: &Context) -> Result<Exit, Failure> {
     let exit = report(&view.gaps);
     context.out.show(&view, || {
         if view.lag.is_empty() && view.gaps.is_empty() {
-            eprintln!("no group has committed anything");
+            errln!("no group has committed anything");
         }
         let row = |row: &TopicLag| cells(&[&row.group, &row.topic, &known(row.lag)]);
         table(&["group", "topic", "lag"], view.lag.iter().map(row))

@@ -14,6 +14,7 @@ use client_core::limits::MEMBERS_NAMED_MAX;
 use protocol::error::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use transport::errln;
 
 #[derive(Debug, Args)]
 #[command(
@@ -80,7 +81,7 @@ pub(super) async fn run(arguments: Reset, context: &Context) -> Result<Exit, Fai
         table(&["topic", "partition", "current offset", "new offset"], view.partitions.iter().map(row))
     })?;
     if !execute {
-        eprintln!("nothing was changed; --execute makes these changes");
+        errln!("nothing was changed; --execute makes these changes");
     }
     Ok(Exit::Ok)
 }
@@ -102,7 +103,7 @@ fn warn_if_outside_the_log(change: &OffsetChange) {
     let OffsetChange { topic, partition, requested_offset: wanted, new_offset: used, .. } = change;
     let LogBounds { start, end, .. } = change.bounds;
     if used != wanted {
-        eprintln!(
+        errln!(
             "warning: {topic}/{partition}: offset {wanted} is outside the log, which has {start} to {end}; {used} is used"
         );
     }

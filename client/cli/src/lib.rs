@@ -54,6 +54,7 @@ use clap::Subcommand;
 use context::Context;
 use std::pin::Pin;
 use std::process::ExitCode;
+use transport::errln;
 
 /// The client commands.
 #[derive(Debug, Subcommand)]
@@ -125,7 +126,7 @@ pub fn run(command: Command, globals: Globals) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("error: cannot start: {error}");
+            errln!("error: cannot start: {error}");
             return Exit::Other.into();
         }
     };

@@ -14,6 +14,7 @@ use client_core::admin::wire_links::{AlterLinkRequest, CreateLinkRequest, Patter
 use client_core::admin::{Admin, wire};
 use client_core::limits::LINK_COMMAND_MS;
 use std::time::Duration;
+use transport::errln;
 
 /// The name under which `link check` tries a link.
 const CHECK_NAME: &str = "link-check";
@@ -299,7 +300,7 @@ async fn list(context: &Context) -> Result<Exit, Failure> {
     let view = LinkList::gather(&context.admin()?).await?;
     context.done(&view, || {
         if view.links.is_empty() {
-            eprintln!("there are no links; `seawall link create NAME --peer PEER --topics PATTERN` creates one");
+            errln!("there are no links; `seawall link create NAME --peer PEER --topics PATTERN` creates one");
         }
         text::list(&view.links)
     })
@@ -325,7 +326,7 @@ async fn delete(Delete { name, force, yes }: Delete, context: &Context) -> Resul
 
 fn warn(warnings: &[String]) {
     for warning in warnings {
-        eprintln!("warning: {warning}");
+        errln!("warning: {warning}");
     }
 }
 

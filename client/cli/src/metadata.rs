@@ -5,6 +5,7 @@ use super::exit::{EXIT_CODES, Exit, Failure};
 use super::output::{cells, table};
 use crate::views::metadata::{HashAnswer, MetadataHashes, NodeHash};
 use clap::Subcommand;
+use transport::errln;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXIT_CODES)]
@@ -33,7 +34,7 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
     })?;
     for NodeHash { node, answer, .. } in &view.nodes {
         if let HashAnswer::Failed { error } = answer {
-            eprintln!("{node}: {error}");
+            errln!("{node}: {error}");
         }
     }
     Ok(match (view.agree, view.includes_controller()) {

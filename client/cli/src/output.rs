@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 use std::fmt::Display;
 use std::io::{IsTerminal, Write};
+use transport::{err, errln};
 
 /// The format of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -148,11 +149,11 @@ pub(super) fn known(number: Option<u64>) -> String {
 
 /// Prints the plan and asks for a confirmation, unless `yes` was given or no person sits at a terminal. Fails if the answer is no.
 pub fn confirm(plan: &str, yes: bool) -> Result<(), Failure> {
-    eprintln!("{}", printable_lines(plan));
+    errln!("{}", printable_lines(plan));
     if yes || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(());
     }
-    eprint!("Continue? [y/N] ");
+    err!("Continue? [y/N] ");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
     if matches!(answer.trim(), "y" | "Y" | "yes") {

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
+use transport::errln;
 
 pub(super) const HELP: &str = "\
 Each line is the value of a record. With --key-delimiter, the part before the first delimiter is the key; a line
@@ -180,7 +181,7 @@ pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
         () = show_progress(&progress, &mut failures) => (None, false),
     };
     while let Ok(failure) = failures.try_recv() {
-        eprintln!("{failure}");
+        errln!("{failure}");
     }
     let seconds = begun.elapsed().as_secs_f64();
     let mut counts = progress.counts.lock().clone();
@@ -189,9 +190,9 @@ pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
         counts.unknown = counts.read.saturating_sub(counts.acked + counts.failed);
     }
     if stop.left_out() > 0 {
-        eprintln!("warning: stopped within a line; {} bytes of it were read and not sent", stop.left_out());
+        errln!("warning: stopped within a line; {} bytes of it were read and not sent", stop.left_out());
     }
-    eprintln!("{} in {seconds:.2} s ({:.0} lines/s)", counts.text(), counts.acked as f64 / seconds.max(0.001));
+    errln!("{} in {seconds:.2} s ({:.0} lines/s)", counts.text(), counts.acked as f64 / seconds.max(0.001));
     if context.out.is_json() {
         let Counts { read, acked, failed, unknown, retried: retried_batches, .. } = counts;
         let view =
@@ -232,7 +233,7 @@ async fn show_progress(progress: &Progress, failures: &mut mpsc::Receiver<String
         line.show(&text);
         if let Ok(Some(failure)) = tokio::time::timeout(PROGRESS_PAUSE, failures.recv()).await {
             line.clear();
-            eprintln!("{failure}");
+            errln!("{failure}");
         }
     }
 }

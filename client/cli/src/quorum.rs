@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use client_core::admin::{self, Admin, wire, wire_common};
 use protocol::locality::Locality;
 use std::time::Duration;
+use transport::errln;
 use uuid::Uuid;
 
 const VOTER_HELP: &str = "\
@@ -126,7 +127,7 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
     let remove = remove.iter().map(|r| find(r, &quorum.voters)).collect::<Result<Vec<_>, _>>()?;
     let plan = plan(&add, &remove, how);
     if how.dry_run {
-        eprintln!("{plan} (dry run)");
+        errln!("{plan} (dry run)");
     } else {
         confirm(&plan, how.yes)?;
     }

@@ -25,6 +25,7 @@ use protocol::rpc::pb::recovery::v1::{SurveyRequest, SurveyResponse};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
+use transport::errln;
 use uuid::Uuid;
 use verdict::{Log, Plan, Refusal, Survivor, decide, may_lose_link, possible_rival, silent_rival, superseded, voters};
 
@@ -358,7 +359,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<Exit
     if !view.recoverable {
         return Ok(Exit::ConditionFalse);
     }
-    eprintln!("next: `seawall quorum recover --execute --config FILE` on the machine of a new controller");
+    errln!("next: `seawall quorum recover --execute --config FILE` on the machine of a new controller");
     Ok(Exit::Ok)
 }
 
@@ -441,11 +442,11 @@ pub async fn prepare_succession(
             .await?;
     let image = survivors.image(plan.source).await?;
     if let Some(warning) = lost_schemas(&image) {
-        eprintln!("warning: {warning}");
+        errln!("warning: {warning}");
     }
     let nodes = survivors.all();
     for Risk { cost, .. } in risks(&nodes, &plan, &survivors).iter().filter(|risk| !view.verdict.contains(&risk.cost)) {
-        eprintln!("warning: the verdict has changed, and your options accept this too: {cost}");
+        errln!("warning: the verdict has changed, and your options accept this too: {cost}");
     }
     let incarnation = next_incarnation(image.cluster.incarnation, Uuid::new_v4().as_u64_pair().0);
     let others = survivors.answers.iter().flat_map(|(_, answer)| &answer.others);

@@ -17,6 +17,7 @@ use futures_util::future::try_join_all;
 use protocol::error::ErrorCode;
 use protocol::metadata::configs::SURVIVE;
 use std::time::{Duration, UNIX_EPOCH};
+use transport::errln;
 use wire::ResourceKind;
 
 #[derive(Debug, Subcommand)]
@@ -192,7 +193,7 @@ async fn create(arguments: Create, context: &Context) -> Result<Exit, Failure> {
     let topic = NewTopic { name: name.clone(), partitions, replicas, configs };
     let created = match admin.create_topic(&topic, dry_run).await {
         Err(error) if if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
-            eprintln!("topic {name} exists already");
+            errln!("topic {name} exists already");
             return Ok(Exit::Ok);
         }
         outcome => outcome?,
@@ -214,7 +215,7 @@ async fn list(context: &Context) -> Result<Exit, Failure> {
     let view = TopicList::gather(&context.admin()?).await?;
     context.done(&view, || {
         if view.topics.is_empty() {
-            eprintln!("there are no topics; `seawall topic create NAME` creates one");
+            errln!("there are no topics; `seawall topic create NAME` creates one");
         }
         list_text(&view.topics)
     })
@@ -243,7 +244,7 @@ fn link_text(topic: &Topic) -> Option<String> {
 async fn describe(arguments: Describe, context: &Context) -> Result<Exit, Failure> {
     let view = TopicList::gather_details(&context.admin()?, &arguments.names, arguments.configs).await?;
     for (name, error) in &view.errors {
-        eprintln!("error: {name}: {error}");
+        errln!("error: {name}: {error}");
     }
     if !view.topics.is_empty() || context.out.is_json() {
         context.out.show(&view, || view.topics.iter().map(describe_text).collect::<Vec<_>>().join("\n\n"))?;
@@ -385,7 +386,7 @@ async fn delete(arguments: Delete, context: &Context) -> Result<Exit, Failure> {
         })?;
     }
     for (name, failure) in &failures {
-        eprintln!("{name}:");
+        errln!("{name}:");
         failure.print();
     }
     Ok(match (view.deleted.is_empty(), failures.first()) {
@@ -437,7 +438,7 @@ async fn list_deleted(context: &Context) -> Result<Exit, Failure> {
     let view = DeletedTopicList::gather(&context.admin()?).await?;
     context.done(&view, || {
         if view.topics.is_empty() {
-            eprintln!("there are no deleted topics");
+            errln!("there are no deleted topics");
         }
         let row =
             |t: &DeletedTopic| cells(&[&t.name, &t.topic_id, &t.partition_count, &date(t.deleted_ms), &restorable(t)]);
@@ -464,7 +465,7 @@ async fn restore(arguments: Restore, context: &Context) -> Result<Exit, Failure>
     let request = wire::RestoreTopicRequest { topic, new_name, allow_wider_access, allow_incomplete_copy };
     let view = TopicRestoration::from(&admin.restore_topic_as_asked(&request).await?);
     let name = &view.name;
-    eprintln!("note: {}", assigned_consumers_text(name));
+    errln!("note: {}", assigned_consumers_text(name));
     if view.unproved.is_empty() {
         await_leaders(&admin, name, "restored", LEADERS_WAIT_MS).await?;
     }
@@ -472,15 +473,15 @@ async fn restore(arguments: Restore, context: &Context) -> Result<Exit, Failure>
     if allow_incomplete_copy {
         match groups_with_offsets(&admin, name).await {
             Ok(groups) if groups.is_empty() => {}
-            Ok(groups) => eprintln!("warning: {}", returned_offsets_text(name, &groups)),
-            Err(error) => eprintln!("warning: cannot tell which groups have offsets in {name} again: {error}"),
+            Ok(groups) => errln!("warning: {}", returned_offsets_text(name, &groups)),
+            Err(error) => errln!("warning: cannot tell which groups have offsets in {name} again: {error}"),
         }
     }
     for partition in &view.unproved {
-        eprintln!(
+        errln!(
             "{name}/{partition} has no leader: no replica is known to have all records. To elect the one that has most:"
         );
-        eprintln!("  seawall partition elect {name}/{partition} --unclean");
+        errln!("  seawall partition elect {name}/{partition} --unclean");
     }
     Ok(if view.unproved.is_empty() { Exit::Ok } else { Exit::Partial })
 }

@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use protocol::error::ErrorCode;
 use std::time::Duration;
 use transport::clock::wall_ms;
+use transport::errln;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXIT_CODES)]
@@ -66,14 +67,14 @@ async fn list(arguments: List, context: &Context) -> Result<Exit, Failure> {
         TransactionList::gather_available(&context.admin()?, open_for, arguments.topic.as_deref()).await?;
     context.out.show(&view, || {
         if view.transactions.is_empty() && missing.is_none() {
-            eprintln!("there are no such transactions");
+            errln!("there are no such transactions");
         }
         let now_ms = wall_ms();
         let rows = view.transactions.iter().map(|transaction| row(transaction, now_ms));
         table(&["transactional id", "state", "open for", "partitions"], rows)
     })?;
     let Some(error) = missing else { return Ok(Exit::Ok) };
-    eprintln!("warning: {error}");
+    errln!("warning: {error}");
     Ok(Exit::Partial)
 }
 

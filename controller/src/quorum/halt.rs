@@ -4,6 +4,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use transport::errln;
 
 /// Ends the process with a reason.
 #[derive(Clone)]
@@ -15,7 +16,7 @@ impl Halt {
         Self(Arc::new(|reason| {
             tracing::error!(reason, "the controller halts");
             // Logging may be off or buffered.
-            eprintln!("seawall controller halts: {reason}");
+            errln!("seawall controller halts: {reason}");
             std::process::abort();
         }))
     }

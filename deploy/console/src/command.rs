@@ -6,7 +6,6 @@ use crate::{api, listener};
 use clap::Args;
 use client_cli::{Exit, Failure, Format, Globals};
 use client_core::ClientConfig;
-use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,6 +13,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use transport::tls::{self, Credentials, Files, KeyPair, Use};
+use transport::{errln, outln};
 
 /// What the command prints before its URL, once it listens.
 pub const ANNOUNCEMENT: &str = "The console is at ";
@@ -120,21 +120,21 @@ async fn serve(args: &ConsoleArgs, globals: &Globals, version: &'static str) -> 
     let address = socket.local_addr().map_err(taken)?;
     let console = Console::new(args.settings(globals, address.port(), version)?);
     if globals.has_login() {
-        eprintln!("note: the console does not use your login; people log in with their own credentials");
+        errln!("note: the console does not use your login; people log in with their own credentials");
     }
     if (args.behind_proxy || !address.ip().is_loopback()) && !args.read_only {
-        eprintln!(
+        errln!(
             "warning: if the cluster serves clients without a login, everybody who reaches the console may do what \
              User:ANONYMOUS may do from this machine, such as deleting topics; --read-only prevents changes"
         );
     }
     if !console.settings.is_private {
-        eprintln!("warning: the console listens on the network without TLS, so it refuses logins");
+        errln!("warning: the console listens on the network without TLS, so it refuses logins");
     }
     let url = format!("{}://{address}", if certificate.is_some() { "https" } else { "http" });
     match globals.output {
-        Format::Json => writeln!(std::io::stdout(), "{}", serde_json::json!({ "url": url }))?,
-        Format::Table => writeln!(std::io::stdout(), "{ANNOUNCEMENT}{url}")?,
+        Format::Json => outln!("{}", serde_json::json!({ "url": url })),
+        Format::Table => outln!("{ANNOUNCEMENT}{url}"),
     }
     tokio::spawn(tls::watch(Vec::from_iter(certificate.clone()), Arc::new(Notify::new())));
     tokio::spawn(console.clone().keep_history());

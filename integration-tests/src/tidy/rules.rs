@@ -100,9 +100,32 @@ pub fn sleeping_or_ignored_tests(file: &RustFile) -> Vec<String> {
     found
 }
 
+/// Shipped code that prints with a macro which panics if the stream is closed.
+pub fn panicking_prints(file: &RustFile) -> Vec<String> {
+    let is_tool = file.crate_dir() == "integration-tests"
+        || file.path.split('/').any(|part| part == "examples" || part == "build.rs");
+    if is_tool || file.is_test_file() {
+        return vec![];
+    }
+    let prints = |line: &str| {
+        ["print!", "println!", "eprint!", "eprintln!"].iter().any(|name| !word_positions(line, name).is_empty())
+    };
+    let lines = file.source.code.lines().enumerate();
+    lines
+        .filter(|(number, line)| prints(line) && !file.source.is_test_line(*number))
+        .map(|(number, _)| format!("{}:{}: print with the macros of `transport::stdio`", file.path, number + 1))
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_tests_and_tools_may_print_with_macros_that_panic() {
+        let found = |path: &str| panicking_prints(&RustFile::new(path, "fn f() {\n    eprintln!();\n}\n")).len();
+        assert_eq!(["log/src/a.rs", "log/tests/a.rs", "log/build.rs"].map(found), [1, 0, 0]);
+    }
 
     #[test]
     fn each_rule_finds_a_violation() {

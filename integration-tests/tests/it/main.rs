@@ -6,6 +6,7 @@ mod backup;
 mod bad_input;
 mod brokers;
 mod chaos;
+mod closed_streams;
 mod compaction;
 mod deleted;
 mod diagnosis;

@@ -17,6 +17,7 @@
 //! Brokers reach other clusters, in Kafka's protocol, through [`foreign`].
 //!
 //! Controllers and brokers also share how they read their configuration ([`config`]) and the time ([`clock`]), and their HTTP listener ([`http`]).
+//! All commands print through [`stdio`].
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]
 
 mod backlog;
@@ -56,5 +57,6 @@ pub mod response_body;
 mod sanitize;
 pub mod server;
 pub mod socket;
+pub mod stdio;
 pub mod tcp;
 pub mod tls;

@@ -10,6 +10,7 @@ use client_core::admin::wire;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
+use transport::err;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXIT_CODES)]
@@ -81,9 +82,9 @@ fn read_password(file: Option<&Path>) -> Result<String, Failure> {
         Some(path) => std::fs::read_to_string(path)
             .map_err(|error| Failure::new(Exit::Usage, format!("{}: {error}", path.display())))?,
         None if std::io::stdin().is_terminal() => {
-            eprint!("New password: ");
+            err!("New password: ");
             let line = without_echo(|line| std::io::stdin().read_line(line))?;
-            eprintln!();
+            err!("\n");
             line
         }
         None => {

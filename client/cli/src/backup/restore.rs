@@ -19,6 +19,7 @@ use client_core::limits::PROGRESS_LINE_MS;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
+use transport::errln;
 
 const HELP: &str = "\
 Without --execute it only prints the plan. Without a choice of topics, groups, users, ACLs, quotas or configs it restores the whole
@@ -185,7 +186,7 @@ pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
     let answer = admin.restore_backup(execution(request, &plan)).await?;
     let mut view = Restore::new(&answer, true);
     for warning in view.warnings.iter().filter(|warning| !plan.warnings.contains(warning)) {
-        eprintln!("warning: {warning}");
+        errln!("warning: {warning}");
     }
     if answer.restore_id.is_empty() {
         return context.done(&view, || text::restored(&view));
@@ -230,13 +231,13 @@ async fn watch(admin: &Admin, id: &[u8], timeout_ms: Option<u64>) -> Result<Rest
         // The text of a problem may change at each poll.
         for problem in progress.problems.iter().filter(|problem| known.insert(problem.kind.clone())) {
             line.clear();
-            eprintln!("warning: {}", problem.what);
+            errln!("warning: {}", problem.what);
         }
         let text = text::progress(&progress);
         line.show(&text);
         if is_logged && printed.elapsed() >= Duration::from_millis(PROGRESS_LINE_MS) {
             printed = Instant::now();
-            eprintln!("{text}");
+            errln!("{text}");
         }
     };
     let limit = timeout_ms.map_or(Duration::MAX, Duration::from_millis);

@@ -13,6 +13,7 @@ use protocol::metadata::configs::{AUTHORIZATION_KEYS, SUPER_USERS};
 use protocol::metadata::properties::{self, Outcome, Properties};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use transport::errln;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -46,7 +47,7 @@ pub(super) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     check_plan(&view, context.globals.user.as_deref())?;
     if !view.set.is_empty() {
         let (_, deletes) = Change { kind: cluster, name: "", set: &view.set, unset: &[] }.preview(&admin).await?;
-        deletes.iter().for_each(|deletes| eprintln!("\n{}", deletion::text(deletes)));
+        deletes.iter().for_each(|deletes| errln!("\n{}", deletion::text(deletes)));
     }
     if !view.set.is_empty() && !dry_run {
         confirm("\nThe settings that carry over also apply to existing topics that have no value of their own.", yes)?;

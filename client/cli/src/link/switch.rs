@@ -15,6 +15,7 @@ use client_core::limits::PROGRESS_LINE_MS;
 use protocol::error::ErrorCode;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
+use transport::errln;
 
 const SWITCHOVER_HELP: &str = "\
 Run this at the mirror. Writes pause for a few seconds, then this cluster is the owner and the other one its mirror. If the source is
@@ -218,7 +219,7 @@ async fn watch(
         line.show(&text);
         if is_logged && printed.elapsed() >= Duration::from_millis(PROGRESS_LINE_MS) {
             printed = Instant::now();
-            eprintln!("{text}");
+            errln!("{text}");
         }
     };
     let limit = timeout_ms.map_or(Duration::MAX, Duration::from_millis);

@@ -159,6 +159,10 @@ pub(crate) fn main(version: &'static str) -> ExitCode {
             }
         },
     };
+    let result = result.and_then(|exit| match transport::stdio::stdout_failure() {
+        Some(error) => Err(Failure::new(Exit::Other, format!("cannot write to stdout: {error}"))),
+        None => Ok(exit),
+    });
     let exit = result.unwrap_or_else(|failure| {
         failure.print();
         failure.exit

@@ -5,6 +5,7 @@ use clap::Args;
 use client::cli::{Exit, Failure};
 use std::io;
 use std::net::ToSocketAddrs;
+use transport::out;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Exit codes: 0 ready, 2 wrong URL, 3 not ready (the reason is printed), 7 no answer in time")]
@@ -36,7 +37,7 @@ pub(crate) fn run(args: &HealthcheckArgs) -> Result<Exit, Failure> {
         let text = format!("{url} answers {}: {}", answer.status, answer.body.trim_end());
         return Err(Failure::new(Exit::ConditionFalse, text));
     }
-    print!("{}", answer.body);
+    out!("{}", answer.body);
     Ok(Exit::Ok)
 }
 

@@ -2,11 +2,12 @@
 
 use client::cli::{Format, columns};
 use serde::Serialize;
+use transport::outln;
 
 pub(crate) fn print<T: Serialize + ?Sized>(result: &T, output: Format, text: impl FnOnce() -> String) {
     match output {
-        Format::Json => println!("{}", serde_json::to_string_pretty(result).expect("texts and numbers are JSON")),
-        Format::Table => println!("{}", text()),
+        Format::Json => outln!("{}", serde_json::to_string_pretty(result).expect("texts and numbers are JSON")),
+        Format::Table => outln!("{}", text()),
     }
 }
 

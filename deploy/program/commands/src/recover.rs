@@ -11,6 +11,7 @@ use log::storage::Storage;
 use log::storage::file::FileStorage;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use transport::errln;
 use uuid::Uuid;
 
 pub(crate) fn run(arguments: &Arguments, globals: Globals) -> Result<Exit, Failure> {
@@ -32,7 +33,7 @@ pub(crate) fn run(arguments: &Arguments, globals: Globals) -> Result<Exit, Failu
     };
     if let Some(incarnation) = recovered_incarnation(&storage, &dir).map_err(refused)? {
         let dir = dir.display();
-        eprintln!("{dir} is already prepared for incarnation {incarnation}: start controller {id}");
+        errln!("{dir} is already prepared for incarnation {incarnation}: start controller {id}");
         return Ok(Exit::Ok);
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
@@ -47,7 +48,7 @@ pub(crate) fn run(arguments: &Arguments, globals: Globals) -> Result<Exit, Failu
     record_recovery(&mut image);
     let me = VoterSpec { voter: VoterId { id, directory: Uuid::new_v4() }, node };
     format_recovered(&storage, &dir, &me, &image, &former).map_err(refused)?;
-    eprintln!(
+    errln!(
         "{} is prepared for incarnation {}. Next:\n  \
          1. start controller {id}; brokers join by themselves\n  \
          2. for each other controller: stop it, move its data directory away, run `seawall format controller --join`, start it, and \

@@ -21,6 +21,7 @@ use protocol::ids::TopicPartition;
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::sync::Arc;
+use transport::errln;
 
 const HELP: &str = "\
 Records of transactions that are aborted, or open at the cut, are left out. With -o json each record is a JSON object on one line.
@@ -63,8 +64,8 @@ pub(crate) struct Arguments {
 
 pub(super) async fn run(arguments: &Arguments, out: Output) -> Result<Exit, Failure> {
     let (archive, chosen) = choose(arguments).await?;
-    eprintln!("cut {} of history {}", Cut::from(&archive::label(chosen.state.head())), archive.id());
-    chosen.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    errln!("cut {} of history {}", Cut::from(&archive::label(chosen.state.head())), archive.id());
+    chosen.warnings.iter().for_each(|warning| errln!("warning: {warning}"));
     let count = chosen.spans.len();
     if let Some(missing) = arguments.partitions.iter().find(|partition| **partition as usize >= count) {
         let what =
@@ -209,7 +210,7 @@ impl<'a> Printer<'a> {
             }
             _ => {
                 let last = end.saturating_sub(1);
-                eprintln!("warning: {}/{}: skipped the damaged offsets {base} to {last}", self.topic, at.partition);
+                errln!("warning: {}/{}: skipped the damaged offsets {base} to {last}", self.topic, at.partition);
             }
         }
     }

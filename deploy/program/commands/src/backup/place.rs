@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use store::config::{Naming, PREFIX, StoreConfig};
 use store::{Opened, RealHost};
+use transport::errln;
 
 const HEADING: &str = "The store";
 
@@ -231,7 +232,7 @@ pub(super) struct Findings {
 impl Findings {
     pub(super) fn add(&mut self, id: HistoryId, outcome: Result<Finding, Failure>) {
         let Finding { mut json, text, exit } = outcome.unwrap_or_else(|failure| {
-            eprintln!("error: history {id}: {}", failure.text);
+            errln!("error: history {id}: {}", failure.text);
             Finding { json: json!({ "error": failure.text }), text: String::new(), exit: failure.exit }
         });
         json["history"] = id.to_string().into();

@@ -6,9 +6,9 @@ use crate::dev::cluster::{Cluster, DevError};
 use crate::signals::Signals;
 use client::cli::Exit;
 use parking_lot::Mutex;
-use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Once;
+use transport::errln;
 
 /// Something that exists only during a benchmark.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,8 +56,7 @@ fn remove_when_interrupted() {
         let mut list = LIST.lock();
         while let Some(made) = list.pop() {
             if let Err(error) = remove(&made) {
-                // `eprintln!` would panic if the terminal is closed, and the rest would stay.
-                let _ = writeln!(std::io::stderr(), "interrupted, but not everything was removed: {error}");
+                errln!("interrupted, but not everything was removed: {error}");
             }
         }
         std::process::exit(Exit::Other as i32);

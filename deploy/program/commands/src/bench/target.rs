@@ -13,12 +13,12 @@ use client::cli::Globals;
 use client::{ClientConfig, Producer, ProducerConfig, ProducerRecord};
 use futures_util::future::try_join_all;
 use protocol::metadata::record::Endpoint;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::runtime::Runtime;
 use transport::channel::{Channel, Dialer, Traffic};
+use transport::errln;
 use transport::tls::{Credentials, ExpectedPeer, Files, KeyPair, Use};
 
 /// Name of the measuring process in tables.
@@ -129,7 +129,7 @@ pub(super) async fn create_topic(admin: &Admin, name: &str, partitions: u32, rep
 
 /// Prints progress to stderr. The benchmark continues if stderr was closed.
 pub(super) fn say(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+    errln!("{line}");
 }
 
 /// Runs `work` with a new cluster in a temporary folder, and removes it afterwards.

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use transport::tls::{CertificateInfo, read_chain};
+use transport::{errln, outln};
 use uuid::Uuid;
 
 #[derive(Debug, Args)]
@@ -138,7 +139,7 @@ impl Out {
     /// Writes a certificate and its key, and prints where they are.
     fn write(&self, issued: &Issued, name: &str) -> Result<(), CertError> {
         let written = issued.write(&self.out, name, self.force)?;
-        println!("{}\n{}", written.cert.display(), written.key.display());
+        outln!("{}\n{}", written.cert.display(), written.key.display());
         Ok(())
     }
 }
@@ -169,7 +170,7 @@ fn node(args: &NodeArgs) -> Result<(), CertError> {
     let wanted = Wanted { subject: Subject::Node(identity), hosts: args.host.clone(), days: args.days };
     let issued = Authority::open(&args.ca)?.issue(&wanted)?;
     args.out.write(&issued, &format!("{}-{}", identity.role, identity.id))?;
-    eprintln!("certificate of {identity}; the node also needs {}", args.ca.join(CA_CERT).display());
+    errln!("certificate of {identity}; the node also needs {}", args.ca.join(CA_CERT).display());
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use crate::node::Role;
 use clap::Args;
 use client::cli::{Exit, Failure};
 use std::path::PathBuf;
+use transport::{errln, outln};
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
@@ -23,9 +24,9 @@ pub(crate) struct CheckArgs {
 pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
     let (role, warnings) = check(args).map_err(|error| Failure::new(Exit::Usage, error))?;
     for warning in warnings {
-        eprintln!("{}: warning: {warning}", args.file.display());
+        errln!("{}: warning: {warning}", args.file.display());
     }
-    println!("{}: valid configuration of a {role}", args.file.display());
+    outln!("{}: valid configuration of a {role}", args.file.display());
     Ok(Exit::Ok)
 }
 

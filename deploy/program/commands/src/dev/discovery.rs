@@ -9,6 +9,7 @@ use clap::Args;
 use client::cli::discover::{self, DevCluster};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use transport::errln;
 
 /// Which dev cluster a command is for.
 #[derive(Debug, Clone, Default, Args)]
@@ -105,7 +106,7 @@ pub(super) fn refresh(place: &Cluster) -> Result<(), DevError> {
 /// Removes the announcement of a cluster, if there is one.
 pub(super) fn remove(root: &Path) {
     if let Err(error) = discover::remove(root) {
-        eprintln!("seawall dev: {error}");
+        errln!("seawall dev: {error}");
     }
 }
 

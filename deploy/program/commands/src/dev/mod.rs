@@ -26,6 +26,7 @@ use process::Signal;
 use regions::Regions;
 use serde::Serialize;
 use std::collections::BTreeSet;
+use transport::errln;
 use up::UpArgs;
 use wan::Conditions;
 
@@ -117,13 +118,13 @@ fn run_verb(verb: &Verb, output: Format) -> Result<Exit, DevError> {
             let place = dir.place()?;
             up::print_killed(&Regions::at(&place).map_or_else(|| place.stop(), |regions| regions.stop())?);
             discovery::remove(place.root());
-            eprintln!("stopped the dev cluster in {}", place.root().display());
+            errln!("stopped the dev cluster in {}", place.root().display());
         }
         Verb::Purge(dir) => {
             let place = dir.place()?;
             Regions::at(&place).map_or_else(|| place.purge(), |regions| regions.purge())?;
             discovery::remove(place.root());
-            eprintln!("deleted the dev cluster in {}", place.root().display());
+            errln!("deleted the dev cluster in {}", place.root().display());
         }
         Verb::Kill(target) => target.each("killed", |cluster, name| cluster.kill(name))?,
         Verb::Pause(target) => target.each("paused", |cluster, name| cluster.signal(name, Signal::STOP))?,
@@ -132,7 +133,7 @@ fn run_verb(verb: &Verb, output: Format) -> Result<Exit, DevError> {
             let place = target.dir.place()?;
             let cluster = target.cluster(&place)?;
             Regions::at(&place).map_or(Ok(()), |regions| regions.start_wan())?;
-            cluster.start_and_wait(&target.names(&cluster, false)?, |name| eprintln!("{name} is ready"))?;
+            cluster.start_and_wait(&target.names(&cluster, false)?, |name| errln!("{name} is ready"))?;
             discovery::refresh(&place)?;
         }
         Verb::Wan(args) => args.run(output)?,
@@ -181,7 +182,7 @@ impl Target {
         let cluster = self.cluster(&self.dir.place()?)?;
         for name in self.names(&cluster, true)? {
             act(&cluster, name)?;
-            eprintln!("{done} {name}");
+            errln!("{done} {name}");
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ use client::cli::Exit;
 use client::{ClientConfig, ConfigError};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use transport::{errln, out, outln};
 
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct UpArgs {
@@ -155,15 +156,15 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
         let other = announce(&cluster);
         let console =
             start_console(&cluster, args).map(|url| format!("  console    {url}{}\n", console_login(&cluster, &state)));
-        print!("{}", welcome(&cluster, &state, &console.unwrap_or_default(), &command_name(), other.as_deref()));
+        out!("{}", welcome(&cluster, &state, &console.unwrap_or_default(), &command_name(), other.as_deref()));
         if args.detach {
-            println!("  {} dev stop{}", command_name(), data_dir_option(&cluster, other.is_some()));
+            outln!("  {} dev stop{}", command_name(), data_dir_option(&cluster, other.is_some()));
         }
-        print!("{about_backup}");
+        out!("{about_backup}");
         if args.detach {
             return Ok(Exit::Ok);
         }
-        eprintln!("Ctrl-C stops the cluster.");
+        errln!("Ctrl-C stops the cluster.");
         watch(&cluster, &mut signals).await?;
         discovery::remove(cluster.root());
         Ok(Exit::Ok)
@@ -173,7 +174,7 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
 /// Starts the console unless the arguments forbid that, and returns its URL. A cluster is of use without one, so a failure is only reported.
 fn start_console(cluster: &Cluster, args: &UpArgs) -> Option<String> {
     let started = (!args.no_console).then(|| console::start(cluster))?;
-    started.inspect_err(|error| eprintln!("seawall dev: {error}")).ok()
+    started.inspect_err(|error| errln!("seawall dev: {error}")).ok()
 }
 
 /// How to log in to the console, if that is needed.
@@ -189,7 +190,7 @@ fn announce(place: &Cluster) -> Option<PathBuf> {
     if other.is_none()
         && let Err(error) = discovery::announce(place)
     {
-        eprintln!("seawall dev: other commands will need --bootstrap to find this cluster: {error}");
+        errln!("seawall dev: other commands will need --bootstrap to find this cluster: {error}");
     }
     other
 }
@@ -216,7 +217,7 @@ async fn start(cluster: &Cluster, prefix: &str) -> Result<State, DevError> {
 
 async fn start_nodes(cluster: &Cluster, names: Vec<NodeName>, prefix: &str) -> Result<(), DevError> {
     let (cluster, prefix) = (cluster.clone(), prefix.to_owned());
-    let start = move || cluster.start_and_wait(&names, |name| eprintln!("{prefix}{name} is ready"));
+    let start = move || cluster.start_and_wait(&names, |name| errln!("{prefix}{name} is ready"));
     tokio::task::spawn_blocking(start).await.unwrap_or_else(|error| Err(cannot_wait(std::io::Error::other(error))))
 }
 
@@ -250,7 +251,7 @@ fn cannot_wait(error: std::io::Error) -> DevError {
 }
 
 fn stop(cluster: &Cluster) -> Result<(), DevError> {
-    eprintln!("stopping the cluster");
+    errln!("stopping the cluster");
     print_killed(&cluster.stop()?);
     Ok(())
 }
@@ -258,7 +259,7 @@ fn stop(cluster: &Cluster) -> Result<(), DevError> {
 /// Prints the nodes that did not stop in time.
 pub(super) fn print_killed(names: &[NodeName]) {
     for name in names {
-        eprintln!("{name} did not stop within {} s and was killed", limits::DEV_STOP_TIMEOUT.as_secs());
+        errln!("{name} did not stop within {} s and was killed", limits::DEV_STOP_TIMEOUT.as_secs());
     }
 }
 
@@ -284,7 +285,7 @@ fn check_existing(cluster: &Cluster, state: &State, args: &UpArgs) -> Result<(),
     }
     // It outlives nodes that were killed one by one.
     console::stop(state)?;
-    eprintln!("starting the existing dev cluster in {}", cluster.root().display());
+    errln!("starting the existing dev cluster in {}", cluster.root().display());
     Ok(())
 }
 
@@ -297,7 +298,7 @@ async fn watch(cluster: &Cluster, signals: &mut Signals) -> Result<(), DevError>
             _ = signals.next() => return stop(cluster),
             _ = interval.tick() => {
                 if !print_changes(cluster, "", &mut stopped) {
-                    eprintln!("all nodes have stopped");
+                    errln!("all nodes have stopped");
                     return cluster.state().map_or(Ok(()), |state| console::stop(&state));
                 }
             }
@@ -313,10 +314,10 @@ fn print_changes(cluster: &Cluster, prefix: &str, stopped: &mut BTreeSet<NodeNam
         let runs = state.running(node.name).is_some();
         any |= runs;
         if runs && stopped.remove(&node.name) {
-            eprintln!("{prefix}{} is running again", node.name);
+            errln!("{prefix}{} is running again", node.name);
         }
         if !runs && stopped.insert(node.name) {
-            eprintln!("{prefix}{} has stopped; its log is {}", node.name, node.log_file(cluster.root()).display());
+            errln!("{prefix}{} has stopped; its log is {}", node.name, node.log_file(cluster.root()).display());
         }
     }
     any

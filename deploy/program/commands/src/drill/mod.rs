@@ -38,11 +38,11 @@ use plan::{Fault, Scenario, Trial};
 use run::Run;
 use settings::{Setting, Settings};
 use shape::Layout;
-use std::io::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Runtime;
+use transport::errln;
 
 const HELP: &str = "\
 A drill starts a cluster of its own on this machine, and removes it afterwards. It exits with 0 if it has passed, with 3 if it has
@@ -259,7 +259,7 @@ fn wrong_path(option: &str, path: &Path, error: &std::io::Error) -> Failure {
     role::wrong(format!("{option} is {}, which cannot be written: {error}", path.display()))
 }
 
-/// Prints a line of progress. Unlike `eprintln!`, it does not panic if the terminal is closed.
+/// Prints a line of progress.
 fn say(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+    errln!("{line}");
 }

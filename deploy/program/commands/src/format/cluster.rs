@@ -13,6 +13,7 @@ use log::data_dir::DataDir;
 use log::storage::create_dir_durably;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
+use transport::outln;
 use uuid::Uuid;
 
 #[derive(Debug, Args)]
@@ -41,7 +42,7 @@ struct Node {
 }
 
 pub(super) fn run(args: &ClusterArgs) -> Result<Exit, Failure> {
-    println!("{}", format(args)?.join("\n"));
+    outln!("{}", format(args)?.join("\n"));
     Ok(Exit::Ok)
 }
 

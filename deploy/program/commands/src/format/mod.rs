@@ -14,6 +14,7 @@ use client::cli::{Exit, Failure};
 use controller::quorum::VoterSpec;
 use node::wrong_key;
 use std::path::{Path, PathBuf};
+use transport::{errln, outln};
 use uuid::Uuid;
 
 #[derive(Debug, Args)]
@@ -56,7 +57,7 @@ pub(crate) fn run(args: &FormatArgs) -> Result<Exit, Failure> {
         return cluster::run(args);
     }
     if args.new_id {
-        println!("{}", Uuid::new_v4());
+        outln!("{}", Uuid::new_v4());
         return Ok(Exit::Ok);
     }
     let (Some(role), Some(cluster_id)) = (args.role, args.cluster_id) else { return Ok(Exit::Usage) };
@@ -83,8 +84,8 @@ pub(crate) fn run(args: &FormatArgs) -> Result<Exit, Failure> {
         ),
         Role::Broker => "next: start it with `seawall broker --config FILE`".to_owned(),
     };
-    println!("{role} {id} of cluster {cluster_id}, directory {directory}, in {}", dir.display());
-    eprintln!("{next}");
+    outln!("{role} {id} of cluster {cluster_id}, directory {directory}, in {}", dir.display());
+    errln!("{next}");
     Ok(Exit::Ok)
 }
 

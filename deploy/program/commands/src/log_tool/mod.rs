@@ -15,6 +15,7 @@ use protocol::batch::{Header, Limits, records};
 use serde::Serialize;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use transport::{errln, outln};
 
 #[derive(Debug, Args)]
 pub(crate) struct LogArgs {
@@ -81,7 +82,7 @@ pub(crate) fn run(args: &LogArgs, output: Format) -> Result<Exit, Failure> {
         Verb::PurgeStrays { dir, yes } => {
             let any = show_strays(dir, *yes, output)?;
             if any && !yes && output == Format::Table {
-                println!("nothing was deleted; use --yes to delete this data");
+                outln!("nothing was deleted; use --yes to delete this data");
             }
             Ok(Exit::Ok)
         }
@@ -113,7 +114,7 @@ fn dump_all(args: &DumpArgs, output: Format) -> Result<Exit, Failure> {
 
 fn dump_tail(file: &Path, args: &DumpArgs, output: Format) -> Exit {
     if output == Format::Table {
-        println!("{}:", file.display());
+        outln!("{}:", file.display());
     }
     let mut left = args.count.unwrap_or(u64::MAX);
     let read = tails::walk(file, |header, batch| {
@@ -125,7 +126,7 @@ fn dump_tail(file: &Path, args: &DumpArgs, output: Format) -> Exit {
         is_wanted && print_batch(file, header, batch, args.records, output).is_ok()
     });
     let Err(error) = read else { return Exit::Ok };
-    eprintln!("error: {}: {error}", file.display());
+    errln!("error: {}: {error}", file.display());
     Exit::ConditionFalse
 }
 
@@ -133,15 +134,15 @@ fn dump_tail(file: &Path, args: &DumpArgs, output: Format) -> Exit {
 fn show_strays(dir: &Path, purge: bool, output: Format) -> Result<bool, Failure> {
     let found = strays::set_aside(dir, purge)?;
     if output == Format::Json {
-        println!("{}", serde_json::to_string(&found).expect("paths and numbers are JSON"));
+        outln!("{}", serde_json::to_string(&found).expect("paths and numbers are JSON"));
         return Ok(!found.is_empty());
     }
     for stray in &found {
         let done = if stray.deleted { "deleted" } else { "set aside" };
-        println!("{}: {} bytes, {done}", stray.path.display(), stray.bytes);
+        outln!("{}: {} bytes, {done}", stray.path.display(), stray.bytes);
     }
     if found.is_empty() {
-        println!("there are no strays in {}", dir.display());
+        outln!("there are no strays in {}", dir.display());
     }
     Ok(!found.is_empty())
 }
@@ -150,16 +151,16 @@ fn verify(dir: &Path, output: Format) -> Exit {
     let summary = match inspect::summary(dir) {
         Ok(summary) => summary,
         Err(error) => {
-            eprintln!("error: {error}");
+            errln!("error: {error}");
             return Exit::Other;
         }
     };
     let damaged = summary.damage.is_some();
     if output == Format::Json {
-        println!("{}", serde_json::to_string(&summary).expect("numbers and texts are JSON"));
+        outln!("{}", serde_json::to_string(&summary).expect("numbers and texts are JSON"));
     } else {
         let verdict = summary.damage.as_ref().map_or("ok".to_owned(), |damage| format!("DAMAGED: {damage}"));
-        println!(
+        outln!(
             "{}: offsets {}..{}, {} segments, {} batches, {} records, {} bytes: {verdict}",
             dir.display(),
             summary.start,
@@ -170,10 +171,10 @@ fn verify(dir: &Path, output: Format) -> Exit {
             summary.bytes
         );
         if let Some(tail) = &summary.torn_tail {
-            println!("  incomplete end, which the node cuts off when it starts: {tail}");
+            outln!("  incomplete end, which the node cuts off when it starts: {tail}");
         }
         if let Some(once) = &summary.found_once {
-            println!("  found only once (normal while the node runs; otherwise check the disk): {once}");
+            outln!("  found only once (normal while the node runs; otherwise check the disk): {once}");
         }
     }
     if damaged { Exit::ConditionFalse } else { Exit::Ok }
@@ -185,17 +186,14 @@ fn dump(dir: &Path, args: &DumpArgs, output: Format) -> Exit {
     let mut read = || {
         let (log, _) = inspect::open(dir)?;
         if begun && log.start_offset() > from {
-            eprintln!("{}: offsets {from}..{} were deleted while the log was read", dir.display(), log.start_offset());
+            errln!("{}: offsets {from}..{} were deleted while the log was read", dir.display(), log.start_offset());
         }
         if !std::mem::replace(&mut begun, true) && output == Format::Table {
-            println!("{}: offsets {}..{}", dir.display(), log.start_offset(), log.end_offset());
+            outln!("{}: offsets {}..{}", dir.display(), log.start_offset(), log.end_offset());
         }
         from = from.max(log.start_offset());
         if let Some(lost) = tails::lost_from(dir, &args.path).filter(|lost| *lost > from) {
-            eprintln!(
-                "{}: the lost records begin at {lost}; give this path to print the earlier ones too",
-                dir.display()
-            );
+            errln!("{}: the lost records begin at {lost}; give this path to print the earlier ones too", dir.display());
             from = lost;
         }
         inspect::walk(&log, from, |header, batch| {
@@ -217,7 +215,7 @@ fn dump(dir: &Path, args: &DumpArgs, output: Format) -> Exit {
     match outcome {
         Ok(()) => Exit::Ok,
         Err(error) => {
-            eprintln!("error: {error}");
+            errln!("error: {error}");
             Exit::ConditionFalse
         }
     }

@@ -7,6 +7,7 @@ use log::salvage::{DamagedFiles, Salvage};
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::metadata::broker_copy::{BrokerCopy, FILE_NAME};
 use std::path::Path;
+use transport::outln;
 
 use super::strays;
 
@@ -60,22 +61,22 @@ pub(super) fn run(path: &Path, writes: bool, keeps_holes: bool, output: Format) 
         })?;
     }
     if output == Format::Json {
-        println!("{}", serde_json::to_string(&View { found: &found, written: writes }).expect("numbers are JSON"));
+        outln!("{}", serde_json::to_string(&View { found: &found, written: writes }).expect("numbers are JSON"));
         return Ok(Exit::Ok);
     }
     print(&found);
     if writes {
         let elect =
             format!("seawall partition elect TOPIC/{} --unclean --broker {}", at.partition, data.identity().node_id);
-        println!("the log is back; start the broker, and run `{elect}`");
+        outln!("the log is back; start the broker, and run `{elect}`");
     } else {
-        println!("nothing was changed; use --yes to put this log back");
+        outln!("nothing was changed; use --yes to put this log back");
     }
     Ok(Exit::Ok)
 }
 
 fn print(found: &Salvage) {
-    println!("the new log starts at offset {} and ends before {}", found.offsets.start, found.offsets.end);
+    outln!("the new log starts at offset {} and ends before {}", found.offsets.start, found.offsets.end);
     for (what, ranges) in [
         ("LOST", &found.lost),
         ("LEFT OUT, since their transaction may have been aborted; if it was not, it lacks them", &found.undecided),
@@ -83,33 +84,30 @@ fn print(found: &Salvage) {
         ("OPEN, and aborted unless a coordinator still knows of their commit", &found.open),
         ("checked batch by batch, but not by their segment's hash", &found.unconfirmed),
     ] {
-        ranges.iter().for_each(|offsets| println!("offsets {} to {}: {what}", offsets.start, offsets.end - 1));
+        ranges.iter().for_each(|offsets| outln!("offsets {} to {}: {what}", offsets.start, offsets.end - 1));
     }
     for abort in &found.aborts {
-        println!(
-            "offset {}: an abort marker for producer {}, for mirrors and backups",
-            abort.offset, abort.producer_id
-        );
+        outln!("offset {}: an abort marker for producer {}, for mirrors and backups", abort.offset, abort.producer_id);
     }
     if found.may_have_holes || !found.lost.is_empty() {
-        println!("a mirror that is ahead of this log, or has an open transaction, may report link-diverged; resync it");
-        println!("a backup may copy this partition again; pin a cut before the election to keep the LOST records");
+        outln!("a mirror that is ahead of this log, or has an open transaction, may report link-diverged; resync it");
+        outln!("a backup may copy this partition again; pin a cut before the election to keep the LOST records");
     }
     if let Some(rest) = &found.cut_off {
-        println!("offsets {} to {}: CUT OFF, since this mirror's link copies them again", rest.start, rest.end - 1);
-        println!("those that the source lacks, as before a resync, then remain only in the damaged log");
-        println!("if the source is gone, or the link has switched since this broker stopped, use --keep-holes");
-        println!("that choice cannot be changed after --yes");
+        outln!("offsets {} to {}: CUT OFF, since this mirror's link copies them again", rest.start, rest.end - 1);
+        outln!("those that the source lacks, as before a resync, then remain only in the damaged log");
+        outln!("if the source is gone, or the link has switched since this broker stopped, use --keep-holes");
+        outln!("that choice cannot be changed after --yes");
     } else if !found.is_end_known {
-        println!("the end of the log is damaged or unfinished: later records may be LOST too");
+        outln!("the end of the log is damaged or unfinished: later records may be LOST too");
     }
     if found.may_have_holes {
-        println!("a link stops copying this partition until its mirror is resynced, which sets the mirror's log aside");
-        println!("a mirror that runs release 0.3 or earlier may show ABORTED records as committed");
-        println!("if the topic has transactions, upgrade its mirrors before the election");
+        outln!("a link stops copying this partition until its mirror is resynced, which sets the mirror's log aside");
+        outln!("a mirror that runs release 0.3 or earlier may show ABORTED records as committed");
+        outln!("if the topic has transactions, upgrade its mirrors before the election");
     }
     if !found.has_state {
-        println!(
+        outln!(
             "the state file is gone: deleted records in the first segment come back, and a link may rewind the log again"
         );
     }

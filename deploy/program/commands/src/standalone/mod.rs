@@ -22,12 +22,12 @@ use controller::node::{Controller, RunningController};
 use controller::quorum::VoterNode;
 use directory::Directory;
 use plan::{Machine, Plan};
-use std::io::Write;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 use transport::http::Render;
+use transport::out;
 
 /// The controller and the broker's listener for nodes have no TLS and no logins, so only this machine may reach them.
 const LOOPBACK: &str = "127.0.0.1";
@@ -141,8 +141,7 @@ async fn serve(args: &StandaloneArgs, plan: &Plan, render: Render, began: Instan
             let clients =
                 advertised.map_or(broker.addresses().client.to_string(), |at| format!("{}:{}", at.host, at.port));
             let text = welcome(&broker, &clients, &directory, began.elapsed().as_millis(), args.container);
-            // The node has to run even if nobody reads its output.
-            let _ = std::io::stdout().write_all(text.as_bytes());
+            out!("{text}");
         }
         std::future::pending::<()>().await;
     };

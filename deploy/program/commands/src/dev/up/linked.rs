@@ -19,6 +19,7 @@ use protocol::error::ErrorCode;
 use std::collections::BTreeSet;
 use std::path::Path;
 use tokio::time::{Instant, sleep};
+use transport::{errln, out, outln};
 
 const LINK: &str = "dr";
 
@@ -37,12 +38,12 @@ pub(super) async fn run(place: &Cluster, args: &UpArgs, signals: &mut Signals) -
         let login = console_login(cluster, &cluster.state()?);
         notes.extend(start_console(cluster, args).map(|url| format!("The console of {name} is at {url}{login}\n")));
     }
-    print!("{}", welcome(&regions, has_link, &notes, other.as_deref(), &option)?);
+    out!("{}", welcome(&regions, has_link, &notes, other.as_deref(), &option)?);
     if args.detach {
-        println!("  {} dev stop{option}", command_name());
+        outln!("  {} dev stop{option}", command_name());
         return Ok(Exit::Ok);
     }
-    eprintln!("Ctrl-C stops both clusters.");
+    errln!("Ctrl-C stops both clusters.");
     watch(&regions, signals).await?;
     discovery::remove(place.root());
     Ok(Exit::Ok)
@@ -141,16 +142,16 @@ async fn await_first_cut(mirror: &Admin) {
     let deadline = Instant::now() + limits::DEV_LINK_PATIENCE;
     while !mirror.describe_link(LINK, false).await.is_ok_and(|link| link.rpo_ms.is_some()) {
         if Instant::now() > deadline {
-            eprintln!("link {LINK} has no cut yet; `seawall link describe {LINK} -b {}` says why", NAMES[1]);
+            errln!("link {LINK} has no cut yet; `seawall link describe {LINK} -b {}` says why", NAMES[1]);
             return;
         }
         sleep(limits::DEV_WAN_POLL_INTERVAL).await;
     }
-    eprintln!("link {LINK} is mirroring");
+    errln!("link {LINK} is mirroring");
 }
 
 fn stop(regions: &Regions) -> Result<(), DevError> {
-    eprintln!("stopping both clusters");
+    errln!("stopping both clusters");
     print_killed(&regions.stop()?);
     Ok(())
 }
@@ -169,7 +170,7 @@ async fn watch(regions: &Regions, signals: &mut Signals) -> Result<(), DevError>
             any |= print_changes(cluster, &format!("{name}: "), stopped);
         }
         if !any {
-            eprintln!("all nodes have stopped");
+            errln!("all nodes have stopped");
             for state in regions.clusters().iter().filter_map(|cluster| cluster.state().ok()) {
                 console::stop(&state)?;
             }
