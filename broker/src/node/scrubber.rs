@@ -2,7 +2,7 @@
 //!
 //! Three loops run side by side: one reads all logs at `scrub.bytes.per.second`, one mends what readers are waiting for, and one tries
 //! again what could not be mended. None of them decides what is safe to write: the log takes only the bytes that it had.
-//! A fourth compares moved replicas with their leaders.
+//! Others compare moved replicas with their leaders, and forget damage in records that were deleted.
 
 use futures_util::future::join_all;
 use log::data_dir::DataDir;
@@ -10,6 +10,7 @@ use log::limits::SCRUB_DISK_EVERY_MS;
 use log::storage::Storage;
 use log::{Damage, Flaw, LogError, Patch, Scrub, Scrubbed, StateFile};
 use protocol::ids::{BrokerId, TopicPartition};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -68,6 +69,7 @@ pub(super) fn start(
                 urgent,
                 scrubber.pace_readers(),
                 scrubber.retry(),
+                scrubber.forget_deleted(),
                 scrubber.scrub_all(),
                 scrubber.search_unlisted(),
                 scrubber.keep_saving(),
@@ -270,6 +272,25 @@ impl Scrubber {
         }
     }
 
+    /// Health must not wait for the next attempt to mend, which can be minutes away. This asks no other broker, so it needs no backoff.
+    async fn forget_deleted(&self) {
+        let mut starts = BTreeMap::new();
+        loop {
+            sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
+            let earlier = std::mem::take(&mut starts);
+            for (at, damage) in self.known.unmended() {
+                let order = |reply| RepairOrder::ScrubAround(at, damage.clone(), reply);
+                let Some(around) = self.shards.of(at).repair(order).await else { continue };
+                if let Some(start) = around.as_ref().and_then(Scrub::start_within) {
+                    starts.insert(at, start);
+                }
+                if is_deleted(around, earlier.get(&at).copied(), |scrub| self.step(at, scrub)) {
+                    self.known.forget(&damage);
+                }
+            }
+        }
+    }
+
     /// Mends the log from this place on, until a step finds nothing. Returns whether damage may be left there.
     async fn look_at(&self, at: TopicPartition, damage: &Damage) -> bool {
         let order = |reply| RepairOrder::ScrubAround(at, damage.clone(), reply);
@@ -379,10 +400,79 @@ impl Scrubber {
     }
 }
 
+/// Whether a damaged place is no longer part of its log. `around` is the scrub that begins there. It takes a `step` only if the log starts
+/// within its segment, and elsewhere than at the last look.
+fn is_deleted(
+    around: Option<Scrub>,
+    last_start: Option<u64>,
+    step: impl FnOnce(&mut Scrub) -> Result<Scrubbed, LogError>,
+) -> bool {
+    let Some(mut scrub) = around else { return true };
+    let has_moved = scrub.start_within().is_some_and(|start| Some(start) != last_start);
+    has_moved && step(&mut scrub).is_ok_and(|scrubbed| scrubbed.flaw.is_none())
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Mended,
     Unmended,
     /// The log has changed since it was read, so there may be no damage.
     Outdated,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use log::limits::SEGMENT_HEADER_BYTES;
+    use log::storage::create_dir_durably;
+    use log::storage::memory::MemStorage;
+    use log::{Log, LogConfig};
+    use protocol::batch::{self, BatchBuilder, Compression};
+    use std::path::Path;
+
+    const DIR: &str = "/data/00000000-0000-0000-0000-000000000001-0";
+
+    fn batch_at(offset: u64) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.push(0, None, Some(&[7; 100]), &[]).expect("a small record");
+        let mut bytes = builder.build().expect("a small batch");
+        batch::stamp(&mut bytes, offset, 1);
+        bytes
+    }
+
+    /// A log of 400 batches in several segments, with about a dozen in each stretch of its index, and its first flaw.
+    fn damaged_at(offsets: &[u64]) -> (MemStorage, Log, Flaw) {
+        let disk = MemStorage::new();
+        create_dir_durably(&disk, Path::new("/data")).expect("room");
+        let config = LogConfig { segment_bytes: 40_000, index_interval_bytes: 2_000, ..LogConfig::default() };
+        let (mut log, _) = Log::open(Arc::new(disk.clone()), Path::new(DIR), config).expect("a sound disk");
+        (0..400).for_each(|offset| log.append(offset, &batch_at(offset)).expect("room"));
+        log.sync().expect("a sound disk");
+        let file = disk.open(&Path::new(DIR).join("00000000000000000000.log")).expect("the first segment");
+        for offset in offsets {
+            let in_value = SEGMENT_HEADER_BYTES + (offset + 1) * batch_at(0).len() as u64 - 10;
+            file.write_at(in_value, b"#").and_then(|()| file.sync()).expect("a sound disk");
+        }
+        let flaw = log.scrub(0).expect("it has records").step().expect("a sound disk").flaw.expect("it is damaged");
+        (disk, log, flaw)
+    }
+
+    #[test]
+    fn damage_is_forgotten_once_the_log_starts_behind_it() {
+        let (_disk, mut log, flaw) = damaged_at(&[4]);
+        for (start, expected) in [(0, false), (2, false), (100, true), (399, true)] {
+            log.drop_head(start).expect("a sound disk");
+            assert_eq!(is_deleted(log.scrub_around(&flaw.damage), None, Scrub::step), expected, "from {start}");
+        }
+        assert!(log.scrub_around(&flaw.damage).is_none(), "its segment is gone");
+    }
+
+    #[test]
+    fn a_look_for_deleted_damage_reads_nothing_while_the_log_start_stays() {
+        let (_disk, mut log, flaw) = damaged_at(&[4]);
+        for (start, last_start) in [(0, None), (2, Some(2))] {
+            log.drop_head(start).expect("a sound disk");
+            assert!(!is_deleted(log.scrub_around(&flaw.damage), last_start, |_| panic!("it reads from {start}")));
+        }
+    }
 }

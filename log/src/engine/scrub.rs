@@ -120,6 +120,11 @@ impl Scrub {
         self.mark.next
     }
 
+    /// Where the log started when the scrub began, if the first records of its segment were deleted by then.
+    pub fn start_within(&self) -> Option<u64> {
+        (self.log_start > self.identity.base).then_some(self.log_start)
+    }
+
     /// Where the log ended when the scrub began.
     pub fn log_end(&self) -> u64 {
         self.log_end
