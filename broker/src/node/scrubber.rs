@@ -9,7 +9,7 @@ use log::data_dir::DataDir;
 use log::limits::SCRUB_DISK_EVERY_MS;
 use log::storage::Storage;
 use log::{Damage, Flaw, LogError, Patch, Scrub, Scrubbed, StateFile};
-use protocol::ids::{BrokerId, TopicPartition};
+use protocol::ids::{BrokerId, Millis, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +84,7 @@ pub(super) fn start(
 
 impl Scrubber {
     async fn scrub_all(&self) {
-        let (mut seed, mut disk_due) = (None, 0);
+        let (mut seed, mut schedule) = (None, DiskSchedule::default());
         loop {
             sleep(Duration::from_millis(SCRUB_PAUSE_MS)).await;
             let mut partitions = Vec::new();
@@ -94,10 +94,7 @@ impl Scrubber {
             // A broker that never runs for a whole pass still gets to all its logs in time.
             let first = *seed.get_or_insert_with(machine::random) % partitions.len().max(1) as u64;
             partitions.rotate_left(first as usize);
-            let reads_disk = clock::now() >= disk_due;
-            if reads_disk {
-                disk_due = clock::now() + SCRUB_DISK_EVERY_MS;
-            }
+            let reads_disk = schedule.begin_pass(clock::now());
             let mut credit = 0;
             for some in partitions.chunks((SCRUB_BURST_BYTES / SCRUB_STEP_BYTES_MIN) as usize) {
                 self.scrub_logs(some, reads_disk, &mut credit).await;
@@ -263,7 +260,7 @@ impl Scrubber {
             // New metadata may mean that a replica is back.
             timeout(Duration::from_millis(pause_ms), applied.changed()).await.ok();
             let unmended = self.known.unmended();
-            pause_ms = if unmended.is_empty() { 0 } else { (2 * pause_ms).clamp(REPAIR_RETRY_MS, REPAIR_RETRY_MS_MAX) };
+            pause_ms = if unmended.is_empty() { 0 } else { longer_pause(pause_ms) };
             for (at, damage) in unmended {
                 if self.look_at(at, &damage).await {
                     sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
@@ -372,31 +369,69 @@ impl Scrubber {
         if let Some(patch) = flaw.patch_from_remains(&remains) {
             return Ok((patch, "the page cache".to_owned()));
         }
-        let (mut copies, mut sources) = (Vec::new(), Vec::new());
-        let mut join = |batches: Vec<u8>, source: String| {
-            if batches.is_empty() {
-                return None;
-            }
-            copies.push(batches);
-            sources.push(source);
-            Some((flaw.join(&remains, &copies)?, sources.join(" and ")))
-        };
+        let mut copies = Copies::new(flaw, remains);
         let image = self.images.load();
         let hosts: Vec<BrokerId> = image.topics.partition(at).into_iter().flat_map(|state| state.hosts()).collect();
         for broker in hosts.into_iter().filter(|broker| *broker != self.me) {
             let batches = peer_repairs::read(&self.peers, broker, at, needs.clone()).await;
-            if let Some(found) = join(batches, format!("broker {broker}")) {
+            if let Some(found) = copies.add(batches, format!("broker {broker}")) {
                 return Ok(found);
             }
         }
         let reading = timeout(Duration::from_millis(REPAIR_FROM_BACKUP_MS), self.backups.stored_batches(at, needs));
-        let why = match reading.await.map(|read| read.map(|batches| join(batches, "the backup".to_owned()))) {
+        let why = match reading.await.map(|read| read.map(|batches| copies.add(batches, "the backup".to_owned()))) {
             Ok(Ok(Some(found))) => return Ok(found),
             Ok(Ok(None)) => "the backup does not have them either".to_owned(),
             Ok(Err(error)) => error.message,
             Err(_) => "the backup's store takes too long".to_owned(),
         };
         Err(format!("no other replica has sent the same batches, and {why}"))
+    }
+}
+
+/// Says which passes read past the page cache.
+#[derive(Debug, Default)]
+struct DiskSchedule {
+    due: Millis,
+}
+
+impl DiskSchedule {
+    /// Returns whether this pass does.
+    fn begin_pass(&mut self, now: Millis) -> bool {
+        let is_due = now >= self.due;
+        if is_due {
+            self.due = now + SCRUB_DISK_EVERY_MS;
+        }
+        is_due
+    }
+}
+
+/// The pause that follows this one while damage stays unmended.
+fn longer_pause(pause_ms: Millis) -> Millis {
+    (2 * pause_ms).clamp(REPAIR_RETRY_MS, REPAIR_RETRY_MS_MAX)
+}
+
+/// What a search for a patch has collected. Each copy may be damaged itself.
+struct Copies<'a> {
+    flaw: &'a Flaw,
+    remains: Vec<u8>,
+    batches: Vec<Vec<u8>>,
+    sources: Vec<String>,
+}
+
+impl<'a> Copies<'a> {
+    fn new(flaw: &'a Flaw, remains: Vec<u8>) -> Self {
+        Self { flaw, remains, batches: Vec::new(), sources: Vec::new() }
+    }
+
+    /// Returns the patch and where it is from, once the copies are enough.
+    fn add(&mut self, batches: Vec<u8>, source: String) -> Option<(Patch, String)> {
+        if batches.is_empty() {
+            return None;
+        }
+        self.batches.push(batches);
+        self.sources.push(source);
+        Some((self.flaw.join(&self.remains, &self.batches)?, self.sources.join(" and ")))
     }
 }
 
@@ -455,6 +490,34 @@ mod tests {
         }
         let flaw = log.scrub(0).expect("it has records").step().expect("a sound disk").flaw.expect("it is damaged");
         (disk, log, flaw)
+    }
+
+    #[test]
+    fn copies_that_each_lack_a_damaged_batch_make_a_patch_together() {
+        let (disk, mut log, flaw) = damaged_at(&[1, 4]);
+        let (offsets, _) = flaw.needs().expect("batches are damaged");
+        let without =
+            |lost: u64| offsets.clone().filter(|offset| *offset != lost).flat_map(batch_at).collect::<Vec<u8>>();
+        let mut copies = Copies::new(&flaw, flaw.remains(&disk).expect("a sound disk"));
+        assert!(copies.add(without(1), "broker 2".to_owned()).is_none());
+        assert!(copies.add(Vec::new(), "broker 3".to_owned()).is_none());
+        let (patch, from) = copies.add(without(4), "the backup".to_owned()).expect("each batch is somewhere");
+        assert_eq!(from, "broker 2 and the backup");
+        log.mend(patch).expect("room").expect("the log is unchanged").sync().expect("a sound disk");
+        assert!(log.scrub(0).expect("it has records").step().expect("a sound disk").flaw.is_none());
+    }
+
+    #[test]
+    fn the_first_pass_reads_the_disk_and_then_one_in_each_hour() {
+        let (mut schedule, hour) = (DiskSchedule::default(), SCRUB_DISK_EVERY_MS);
+        let passes = [30, 60, hour + 29, hour + 30, hour + 31, 5 * hour, 5 * hour + 1];
+        assert_eq!(passes.map(|now| schedule.begin_pass(now)), [true, false, false, true, false, true, false]);
+    }
+
+    #[test]
+    fn the_pause_between_searches_doubles_up_to_its_limit() {
+        let (shortest, longest) = (REPAIR_RETRY_MS, REPAIR_RETRY_MS_MAX);
+        assert_eq!([0, shortest, longest - 1, longest].map(longer_pause), [shortest, 2 * shortest, longest, longest]);
     }
 
     #[test]

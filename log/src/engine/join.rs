@@ -163,6 +163,14 @@ mod tests {
     }
 
     #[test]
+    fn the_search_for_a_batch_ends_after_a_megabyte_of_damage_in_a_row() {
+        for (damaged, expected) in [(SCAN_CHUNK_BYTES - 1, 2), (SCAN_CHUNK_BYTES, 1)] {
+            let stored = [vec![0; 100], batches([0], 1), vec![0; damaged], batches([1], 1)].concat();
+            assert_eq!(candidates(&stored, Salt::NONE, &(0..2)).len(), expected, "{damaged} bytes");
+        }
+    }
+
+    #[test]
     fn a_search_among_other_histories_ends_and_finds_nothing() {
         let gap = gap_of(&batches(0..60, 1), false);
         assert_eq!(gap.join(&[], &[batches(0..59, 1), batches(0..60, 2)]), None);
