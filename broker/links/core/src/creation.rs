@@ -206,8 +206,7 @@ fn judge(
         out.reply_now(id, Ok(Response::Create(response)));
         return Ok(None);
     }
-    // Producers that are restarted once the link exists must not get the prefix that clashes again.
-    let leaving = prefixes::command(image, &identity).filter(|command| command.peer_prefix != 0);
+    let leaving = prefixes::at_creation(image, &identity);
     let link = Link {
         id: link,
         name: request.name.clone(),

@@ -66,12 +66,20 @@ pub(crate) fn command(image: &MetadataImage, peer: &Identity) -> Option<ChangeLi
     })
 }
 
+/// The [`command`] that goes with the creation of a mirror's end, so that producers which start once the link exists get no clashing id.
+/// None if the owner runs release 0.3, which leaves a prefix only if its mirror still has it in their first exchange.
+pub(crate) fn at_creation(image: &MetadataImage, owner: &Identity) -> Option<ChangeLinkRequest> {
+    command(image, owner).filter(|command| command.peer_prefix != 0 && owner.life.is_some())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::catalog::testing::Cluster;
     use crate::inspect;
+    use protocol::metadata::cluster::ClusterImage;
     use protocol::metadata::recovery::{begin_again, next_incarnation};
+    use uuid::Uuid;
 
     /// Lets two clusters hear each other until neither has anything left to do.
     fn link(one: &mut Cluster, other: &mut Cluster) {
@@ -93,6 +101,22 @@ mod tests {
         assert!(is_refused(&other, &moved) && is_refused(&moved, &other));
         let unlisted = Identity { known_prefixes: Vec::new(), ..inspect::identity(&moved.image) };
         assert!(clash(&other.image, &unlisted).is_some(), "although release 0.3 does not name it");
+    }
+
+    #[test]
+    fn a_new_mirror_leaves_its_prefix_at_once_only_if_the_owner_still_notices_the_clash() {
+        let [owner, mut mirror] = [5, 1].map(Cluster::new);
+        let (heard, shared) = (inspect::identity(&owner.image), owner.image.cluster.producer_prefix());
+        assert!(at_creation(&mirror.image, &heard).is_none(), "nothing clashes");
+        let with_id = |number| ClusterImage { cluster_id: Uuid::from_u128(number), ..mirror.image.cluster.clone() };
+        let twin = (1_000..100_000).map(with_id).find(|it| it.producer_prefix() == shared);
+        mirror.image.cluster = twin.expect("one id in 1,920 has that prefix");
+        assert!(at_creation(&mirror.image, &Identity { life: None, ..heard.clone() }).is_none(), "release 0.3");
+        let leaving = at_creation(&mirror.image, &heard).expect("they have the same prefix");
+        mirror.note_prefixes(&leaving);
+        assert!(mirror.image.cluster.producer_prefix() > shared);
+        let answer = command(&owner.image, &inspect::identity(&mirror.image));
+        assert_eq!(answer.map(|it| it.peer_prefix), Some(u32::from(shared)), "the owner leaves it too");
     }
 
     fn formed(number: u8, life: u64) -> Cluster {
