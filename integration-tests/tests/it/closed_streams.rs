@@ -1,7 +1,8 @@
 //! Commands whose output nobody reads, as in `seawall dev | head`.
 
 use crate::program;
-use integration_tests::kit::{Options, TestCluster, eventually};
+use deploy::dev::layout::NodeName;
+use integration_tests::kit::{Options, TestCluster, eventually, seawall, stderr};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::PipeWriter;
 use std::process::Command;
@@ -12,7 +13,7 @@ fn closed_pipe() -> PipeWriter {
 
 fn unread(cluster: &TestCluster, line: &str) -> Command {
     let mut command = cluster.command(line);
-    command.env("XDG_STATE_HOME", cluster.folder()).stdout(closed_pipe()).stderr(closed_pipe());
+    command.stdout(closed_pipe()).stderr(closed_pipe());
     command
 }
 
@@ -38,10 +39,29 @@ fn commands_do_their_work_and_exit_as_usual_if_nobody_reads_their_output() {
 }
 
 #[test]
-fn output_that_is_lost_on_a_full_disk_fails_the_command() {
+fn commands_that_print_records_stop_without_a_reader_and_commit_nothing() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    cluster.run("topic create orders --partitions 1 --replicas 3");
+    cluster.produce("orders", 0..10);
+    let consume = "consume orders --group billing --from earliest --format %o";
+    let mut follower = unread(&cluster, consume).spawn().expect("the program runs");
+    eventually("it ends", || follower.try_wait().expect("our own process").ok_or_else(|| "it runs".to_owned()));
+    assert_eq!(follower.wait().expect("it has ended").code(), Some(0));
+    assert_eq!(cluster.run(&format!("{consume} -n 1")).trim(), "0");
+
+    let dump = format!("log dump {} -o json", cluster.data_dir(NodeName::broker(1)).display());
+    assert_eq!(unread(&cluster, &dump).status().expect("the program runs").code(), Some(0));
+    fails_on_a_full_disk(&mut cluster.command(&dump));
+}
+
+fn fails_on_a_full_disk(command: &mut Command) {
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
-    let mut command = integration_tests::kit::seawall(program());
-    let output = command.args(["format", "--new-id"]).stdout(full).output().expect("the program runs");
-    let said = integration_tests::kit::stderr(&output);
-    assert!(!output.status.success() && said.starts_with("error: cannot write to stdout"), "{said}");
+    let output = command.stdout(full).output().expect("the program runs");
+    let said = stderr(&output);
+    assert!(!output.status.success() && said.contains("error: cannot write to stdout"), "{said}");
+}
+
+#[test]
+fn output_that_is_lost_on_a_full_disk_fails_the_command() {
+    fails_on_a_full_disk(seawall(program()).args(["format", "--new-id"]));
 }

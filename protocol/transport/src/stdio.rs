@@ -2,6 +2,8 @@
 //! and a process must still run its node, stop its children and exit with its own code.
 //!
 //! Output that nobody reads is dropped. Any other failure of stdout, such as a full disk, is kept for [`stdout_failure`].
+//! So these macros never end a loop. One that prints records asks [`is_stdout_lost`], or writes to stdout itself and stops at the first
+//! error, as `consume` has to: it must not commit what it could not print.
 
 use std::fmt::Arguments;
 use std::io::{self, ErrorKind, Write};
@@ -35,9 +37,7 @@ macro_rules! errln {
 
 pub fn to_stdout(text: Arguments<'_>, end: &str) {
     let mut stdout = io::stdout().lock();
-    if let Err(error) = write!(stdout, "{text}{end}").and_then(|()| stdout.flush())
-        && error.kind() != ErrorKind::BrokenPipe
-    {
+    if let Err(error) = write!(stdout, "{text}{end}").and_then(|()| stdout.flush()) {
         STDOUT_FAILURE.get_or_init(|| error);
     }
 }
@@ -47,7 +47,12 @@ pub fn to_stderr(text: Arguments<'_>, end: &str) {
     let _ = write!(io::stderr(), "{text}{end}");
 }
 
+/// Whether printing to stdout has failed, for any reason.
+pub fn is_stdout_lost() -> bool {
+    STDOUT_FAILURE.get().is_some()
+}
+
 /// Why output that somebody wanted was lost. The process must not exit with success then.
 pub fn stdout_failure() -> Option<&'static io::Error> {
-    STDOUT_FAILURE.get()
+    STDOUT_FAILURE.get().filter(|error| error.kind() != ErrorKind::BrokenPipe)
 }

@@ -13,8 +13,8 @@ use clap::{Args, Subcommand};
 use client::cli::{Exit, Failure, Format};
 use protocol::batch::{Header, Limits, records};
 use serde::Serialize;
-use std::io::Write;
 use std::path::{Path, PathBuf};
+use transport::stdio::is_stdout_lost;
 use transport::{errln, outln};
 
 #[derive(Debug, Args)]
@@ -107,7 +107,7 @@ fn dump_all(args: &DumpArgs, output: Format) -> Result<Exit, Failure> {
     let tails = tails::files(&args.path);
     let mut exits: Vec<Exit> = tails.iter().map(|file| dump_tail(file, args, output)).collect();
     if tails.is_empty() || find::logs(&args.path).is_ok_and(|logs| !logs.is_empty()) {
-        exits.push(each(&args.path, |log| dump(log, args, output))?);
+        exits.push(each(&args.path, |log| if is_stdout_lost() { Exit::Ok } else { dump(log, args, output) })?);
     }
     Ok(first_failure(exits))
 }
@@ -123,7 +123,10 @@ fn dump_tail(file: &Path, args: &DumpArgs, output: Format) -> Exit {
         }
         let is_wanted = left > 0;
         left = left.saturating_sub(1);
-        is_wanted && print_batch(file, header, batch, args.records, output).is_ok()
+        if is_wanted {
+            print_batch(file, header, batch, args.records, output);
+        }
+        is_wanted && !is_stdout_lost()
     });
     let Err(error) = read else { return Exit::Ok };
     errln!("error: {}: {error}", file.display());
@@ -201,7 +204,8 @@ fn dump(dir: &Path, args: &DumpArgs, output: Format) -> Exit {
                 return false;
             }
             (left, from) = (left - 1, header.next_offset());
-            print_batch(dir, header, batch, args.records, output).is_ok()
+            print_batch(dir, header, batch, args.records, output);
+            !is_stdout_lost()
         })
     };
     let mut outcome = read();
@@ -239,8 +243,8 @@ struct BatchView {
     values: Option<Vec<String>>,
 }
 
-/// Prints a batch whose checksum has been verified. Fails if stdout was closed.
-fn print_batch(dir: &Path, header: &Header, batch: &Bytes, with_records: bool, output: Format) -> std::io::Result<()> {
+/// Prints a batch whose checksum has been verified.
+fn print_batch(dir: &Path, header: &Header, batch: &Bytes, with_records: bool, output: Format) {
     let compression = header.attributes.compression();
     let view = BatchView {
         base_offset: header.base_offset,
@@ -255,17 +259,16 @@ fn print_batch(dir: &Path, header: &Header, batch: &Bytes, with_records: bool, o
         records: header.record_count,
         values: with_records.then(|| values(batch)),
     };
-    let mut out = std::io::stdout().lock();
     if output == Format::Json {
-        return writeln!(out, "{}", serde_json::to_string(&view).expect("numbers and texts are JSON"));
+        outln!("{}", serde_json::to_string(&view).expect("numbers and texts are JSON"));
+        return;
     }
     let BatchView { base_offset, last_offset, records, bytes, compression, base_timestamp: time, crc, .. } = &view;
     let epoch = view.leader_epoch.unwrap_or_default();
-    writeln!(
-        out,
+    outln!(
         "  {base_offset}..{last_offset} epoch {epoch} records {records} bytes {bytes} {compression} time {time} crc {crc}"
-    )?;
-    view.values.iter().flatten().try_for_each(|value| writeln!(out, "    {value}"))
+    );
+    view.values.iter().flatten().for_each(|value| outln!("    {value}"));
 }
 
 /// The time of a batch's first record, or that of its last one if the batch does not say: compaction overwrites it with
