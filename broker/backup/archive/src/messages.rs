@@ -28,7 +28,11 @@ const fn item<T>(fields: &'static [(u32, Shape)]) -> Shape {
 const PLACE: Shape = item::<pb::Place>(&[]);
 const MAPPED_PLACE: Shape = item::<pb::MappedPlace>(&[]);
 const CONFIG: Shape = item::<admin::ConfigEntry>(&[]);
-const ROW: Shape = item::<pb::Row>(&[(7, PLACE), (8, PLACE)]);
+const HOLE: Shape = item::<pb::Hole>(&[]);
+const REPLACED: Shape = item::<pb::Replaced>(&[]);
+/// It lies within its row.
+const COPY: Shape = Shape(0, &[(24, HOLE), (26, REPLACED)]);
+const ROW: Shape = item::<pb::Row>(&[(4, COPY), (7, PLACE), (8, PLACE)]);
 const OFFSET: Shape = item::<cuts::CommittedOffset>(&[]);
 const MEMBER: Shape = item::<cuts::MemberRecord>(&[]);
 const ID: Shape = item::<Bytes>(&[]);

@@ -26,6 +26,7 @@ mod orders;
 mod overdue;
 mod partial;
 mod recovery;
+mod replaced;
 mod reported;
 mod reviews;
 mod rivals;

@@ -12,10 +12,12 @@ use protocol::metadata::topics::Partition;
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{PartitionUploaded, Restart, RestartCause, Rewound, Sealed};
 use std::mem;
+use std::ops::Range;
 
 use crate::continuation::{add_prefixes, empty, later, restarted};
 use crate::digest;
 use crate::holes;
+use crate::limits::SUPERSEDED_MS;
 use crate::proven::go_back;
 use crate::repack::RepackedTail;
 
@@ -47,6 +49,8 @@ pub(crate) struct Entry {
     pub(crate) is_new: bool,
     /// Counts the restarts under this archivist.
     pub(crate) restarts: u32,
+    /// Where the copy has given up records from before a salvage since the last cut.
+    given_up: Option<Range<u64>>,
     /// Stored, and in no cut yet.
     places: Vec<pb::Place>,
     /// Those among them that are in packs of the partition's own.
@@ -161,7 +165,7 @@ impl Entry {
     /// A link or a whole restore can give a new topic the id of a purged one. Its logs and leader epochs begin again.
     pub(crate) fn follow_topic(&mut self, created_ms: u64) {
         if created_ms > mem::replace(&mut self.created_by_ms, created_ms) {
-            (self.is_checked, self.is_created_again) = (false, true);
+            (self.is_checked, self.is_created_again, self.copy.salvaged_below) = (false, true, 0);
             // The epochs of the new log prove nothing about the records of the copy, and its last batch too little.
             if self.copy.stored.is_some_and(|stored| stored.epoch.is_some()) {
                 self.restart(&Restart { log_start: self.start, ..Restart::default() });
@@ -230,6 +234,9 @@ impl Entry {
                 return Taken::Unexplained;
             }
         }
+        if report.salvaged_in > 0 && report.salvaged_in != self.copy.salvaged_in {
+            self.copy.salvaged_below = stored_offset(&self.copy);
+        }
         if let Some(restart) = &report.restart {
             if let Some(seal) = report.earlier_seal.filter(|_| restart.keeps_index) {
                 // Retention has passed all stretches since the order, so they may have expired.
@@ -267,10 +274,38 @@ impl Entry {
     }
 
     fn restart(&mut self, restart: &Restart) {
-        self.copy = restarted(&self.copy, restart);
+        let from = if restart.keeps_index { tail_base(&self.copy) } else { 0 };
+        self.give_up(from.max(restart.log_start)..stored_offset(&self.copy));
+        let replaced = mem::take(&mut self.copy.replaced);
+        self.copy = pb::Copy { replaced, ..restarted(&self.copy, restart) };
         (self.places, self.reusable) = (Vec::new(), Vec::new());
         (self.compared, self.anchoring) = (None, None);
         (self.is_new, self.restarts) = (true, self.restarts.wrapping_add(1));
+    }
+
+    /// The copy is about to get these offsets from the log again. Every path that drops readable uploads comes through here.
+    fn give_up(&mut self, offsets: Range<u64>) {
+        let copy = &mut self.copy;
+        let (base, end) = (offsets.start.max(copy.first), offsets.end.min(copy.salvaged_below));
+        if end == copy.salvaged_below {
+            copy.salvaged_below = offsets.start.min(end);
+        }
+        if base < end {
+            let so_far = self.given_up.take().unwrap_or(base..end);
+            self.given_up = Some(so_far.start.min(base)..so_far.end.max(end));
+        }
+    }
+
+    /// Notes in cut `number` what only earlier cuts may have from now on. `before` is the row in the last of those.
+    fn note_replaced(&mut self, before: Option<&pb::Row>, (number, elapsed_ms): (u64, u64)) {
+        let replaced = &mut self.copy.replaced;
+        replaced.retain(|known| elapsed_ms.saturating_sub(known.elapsed_ms) < SUPERSEDED_MS);
+        let had = before.and_then(|row| row.copy.as_ref());
+        let Some((offsets, had)) = self.given_up.take().zip(had) else { return };
+        let (base, end) = (offsets.start.max(self.start), offsets.end.min(stored_offset(had)));
+        if base < end {
+            replaced.push(pb::Replaced { base, end, last_cut: number - 1, elapsed_ms });
+        }
     }
 
     /// Has the records from the first damaged one on uploaded again. The leader checks that they still fit those before.
@@ -322,6 +357,9 @@ impl Entry {
 
     /// Replaces the beginning of the tail with a sealed stretch. `ordered` is the copy as it stood in cut `cut`, at `elapsed_ms`.
     pub(crate) fn adopt(&mut self, ordered: &pb::Copy, sealed: Sealed, (cut, elapsed_ms): (u64, u64)) {
+        if sealed.is_anew {
+            self.give_up(sealed.first..stored_offset(ordered));
+        }
         let copy = &mut self.copy;
         (copy.index, copy.sealed, copy.sealed_bytes) = (sealed.index, ordered.stored, sealed.sealed_bytes);
         (copy.first, copy.horizon) = (copy.first.max(sealed.first), later(copy.horizon, sealed.horizon));
@@ -386,6 +424,7 @@ impl Entry {
         if is_new {
             self.copy.generation = number;
         }
+        self.note_replaced(before, (number, elapsed_ms));
         if self.log_deduplicated > 0 {
             self.copy.rewritten.get_or_insert(pb::Rewritten { elapsed_ms, deduplicated: 0 });
         }

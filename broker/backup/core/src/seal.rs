@@ -283,7 +283,7 @@ impl Run<'_> {
         aborted: Vec<pb::AbortedTransaction>,
         mut earlier: Vec<pb::Stretch>,
     ) -> Result<Sealed, ApiError> {
-        let Self { leader, round, at, pack, places, horizon, holes, start, offset, .. } = self;
+        let Self { leader, round, at, pack, places, horizon, holes, start, offset, is_anew, .. } = self;
         assert!(places.windows(2).all(|pair| pair[0].end == pair[1].base), "a sealed stretch has no gap");
         if offset != end {
             return Err(changed());
@@ -291,6 +291,6 @@ impl Run<'_> {
         leader.archive.write_pack(pack).await?;
         earlier.retain(|stretch| stretch.end > start);
         let index = pb::Index { topic_id: topic_id_bytes(at.topic), partition: at.partition, places, aborted, earlier };
-        Ok(Sealed { horizon, holes, ..finish(leader, round, &index).await? })
+        Ok(Sealed { horizon, holes, is_anew, ..finish(leader, round, &index).await? })
     }
 }

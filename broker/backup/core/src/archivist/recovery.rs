@@ -18,7 +18,7 @@ use super::status::problem;
 use super::{Archivist, Now, Step};
 use crate::limits::{FIRST_CUT_MS, RECOVERY_LOOKS_MAX, RECOVERY_QUIET_MS, SUPERSEDED_MS};
 
-/// The kind of the problem that an earlier cut has records which a recovery has lost.
+/// The kind of the problem that an earlier cut has records which a recovery or a salvage has lost.
 pub const SUPERSEDED: &str = "backup-superseded";
 
 /// The newest cut of an earlier incarnation, while the archivist waits to see whether another follows.

@@ -265,13 +265,14 @@ impl Archivist {
     pub fn report(&self, now: Now) -> BackupReport {
         let is_in_doubt = self.doubts_newest_cuts() || self.may_be_damaged(now.mono);
         let rpo_ms = self.status.age.filter(|_| !is_in_doubt).map(|age| age.now(now.mono));
+        let notes = [self.unread_problem(now), self.replaced_problem()].into_iter().flatten();
         BackupReport {
             term: self.term.number,
             rpo_ms,
             link_lag_ms: self.status.link_lag_ms(),
             unread_ms: self.status.unread_ms(now),
             anchor: self.wanted_anchor(),
-            problems: self.problems(now.mono).into_iter().chain(self.unread_problem(now)).collect(),
+            problems: self.problems(now.mono).into_iter().chain(notes).collect(),
         }
     }
 

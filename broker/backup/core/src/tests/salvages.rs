@@ -7,14 +7,15 @@ use protocol::extract::Extract;
 use protocol::ids::LeaderEpoch;
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::pb::archive::v1 as pb;
-use protocol::rpc::pb::archivist::v1::{PartitionUploaded, Restart};
+use protocol::rpc::pb::archivist::v1::{PartitionUploaded, Restart, Sealed};
 use std::ops::Range;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
+use crate::SUPERSEDED;
 use crate::continuation::{restart, restarted};
 use crate::entry::Entry;
 use crate::holes;
-use crate::limits::{HOLES_MAX, REWRITE_SEAL_PERIODS};
+use crate::limits::{HOLES_MAX, REWRITE_SEAL_PERIODS, SUPERSEDED_MS};
 
 const SEAL_MS: u64 = 8 * INTERVAL_MS;
 
@@ -79,6 +80,11 @@ fn restored(world: &World) -> Vec<u8> {
     world.restored(Moment::Cut(world.newest_cut())).remove(&at(0)).unwrap()
 }
 
+/// The offsets that the newest cut names as given up after a salvage.
+fn replaced(world: &World) -> Vec<(u64, u64)> {
+    world.copy(0).replaced.iter().map(|one| (one.base, one.end)).collect()
+}
+
 /// The offsets of that producer's records which `read_committed` shows after such a restore.
 fn committed(world: &World) -> Vec<u64> {
     let (all, mut open, mut shown) = (Bytes::from(restored(world)), Vec::new(), Vec::new());
@@ -126,6 +132,7 @@ fn a_salvaged_log_replaces_the_whole_copy_if_the_tail_cannot_be_read() {
     salvage(&mut world, 38..45);
     world.run(&mut running, 3 * SEAL_MS);
     assert!(world.restored(Moment::Cut(world.newest_cut())) == world.records());
+    assert_eq!(replaced(&world), [(0, 50)]);
 
     // The copy knows of the hole that the seal has given it.
     replace_leader(&mut world, Range::default(), 0);
@@ -182,6 +189,49 @@ fn a_copy_with_transactions_begins_again_once_for_each_salvage_and_for_no_other_
 }
 
 #[test]
+fn every_archivist_names_the_last_cut_with_the_records_that_each_salvage_has_lost() {
+    let (mut world, mut running) = sealed();
+    transact(&mut world, &[Step::Record, Step::Commit]);
+    let mut kept = Vec::new();
+    for lost in [10..15, 10..20] {
+        world.run(&mut running, 2 * INTERVAL_MS);
+        let before = world.records();
+        salvage(&mut world, lost);
+        world.run(&mut running, 3 * INTERVAL_MS);
+        world.assert_backed_up();
+        kept.push((world.copy(0).generation - 1, before));
+    }
+    running = world.appoint();
+    let problems = running.archivist.report(world.now).problems;
+    let note = problems.iter().find(|problem| problem.kind == SUPERSEDED).unwrap();
+    for (cut, records) in &kept {
+        let named = format!("up to cut {cut} for offsets 0 to 41 of partition 0 of orders");
+        assert!(note.message.contains(&named), "{}", note.message);
+        assert!(world.restored(Moment::Cut(*cut)) == *records, "cut {cut}");
+    }
+    world.now.mono += SUPERSEDED_MS;
+    world.round(&mut running);
+    assert!(world.problems(&running).iter().all(|kind| kind != SUPERSEDED));
+}
+
+#[test]
+fn a_copy_that_has_gone_on_is_reported_when_it_gives_up_the_lost_records_and_not_again() {
+    let (mut world, mut running) = sealed();
+    salvage(&mut world, 10..15);
+    upload(&mut world, &mut running, 10);
+    let (mut entry, mut row) = (Entry::new(0, 0, 0), None);
+    entry.copy = world.copy(0);
+    for cut in 1..=3 {
+        if cut > 1 {
+            let ordered = entry.copy.clone();
+            entry.adopt(&ordered, Sealed { is_anew: true, ..Sealed::default() }, (cut - 1, 0));
+        }
+        row = entry.row(0, row.as_ref(), (cut, 0), true);
+    }
+    assert_eq!(entry.copy.replaced, [pb::Replaced { base: 0, end: 40, last_cut: 1, elapsed_ms: 0 }]);
+}
+
+#[test]
 fn a_copy_without_transactions_keeps_the_lost_records_even_if_it_ends_inside_a_hole() {
     for lost in [38..45, 45..55] {
         let (mut world, mut running) = sealed();
@@ -197,6 +247,7 @@ fn a_copy_without_transactions_keeps_the_lost_records_even_if_it_ends_inside_a_h
         world.run(&mut running, 2 * SEAL_MS);
         assert_eq!((world.copy(0).generation, committed(&world)), (generation, vec![60]), "{lost:?}");
         assert!(restored(&world).starts_with(&before), "{lost:?}");
+        assert!(replaced(&world).is_empty(), "{lost:?}");
     }
 }
 
@@ -213,7 +264,8 @@ fn the_holes_of_a_copy_are_filled_if_a_replica_that_has_missed_the_salvage_is_el
         replace_leader(&mut world, Range::default(), salvaged_in);
         world.run(&mut running, 2 * INTERVAL_MS);
         world.assert_backed_up();
-        assert!(world.copy(0).holes.is_empty() && world.problems(&running).is_empty());
+        // Nothing proves that this log has all that the copy had before the salvage.
+        assert!(world.copy(0).holes.is_empty() && world.problems(&running).iter().all(|kind| kind == SUPERSEDED));
     }
 }
 
