@@ -58,7 +58,7 @@ pub(crate) async fn is_among(leader: Leader<'_>, at: TopicPartition, batches: &B
 pub(crate) fn gaps(batches: &Bytes, mut from: u64) -> impl Iterator<Item = pb::Hole> {
     headers(batches).map(move |header| {
         let end = if header.record_count > 0 { header.base_offset } else { header.next_offset() };
-        pb::Hole { base: mem::replace(&mut from, header.next_offset()), end, is_joined: false }
+        pb::Hole { base: mem::replace(&mut from, header.next_offset()), end }
     })
 }
 
@@ -70,29 +70,24 @@ pub(crate) fn add(known: &mut Vec<pb::Hole>, more: impl IntoIterator<Item = pb::
         let touches = next.base <= earlier.end;
         if touches {
             earlier.end = earlier.end.max(next.end);
-            earlier.is_joined |= next.is_joined;
         }
         touches
     });
     if let Some(last) = known.split_off(known.len().min(HOLES_MAX)).pop() {
-        known[HOLES_MAX - 1] = pb::Hole { base: known[HOLES_MAX - 1].base, end: last.end, is_joined: true };
+        known[HOLES_MAX - 1].end = last.end;
     }
 }
 
 /// The parts of these holes that lie below an offset.
 pub(crate) fn below(holes: &[pb::Hole], offset: u64) -> Vec<pb::Hole> {
     let begun = holes.iter().filter(|hole| hole.base < offset);
-    begun.map(|hole| pb::Hole { end: hole.end.min(offset), ..*hole }).collect()
+    begun.map(|hole| pb::Hole { base: hole.base, end: hole.end.min(offset) }).collect()
 }
 
 /// The holes of the copy that it has to fill if a new leader's log has records there. Two logs that name the same salvage have the same
-/// holes. Any log has records in a joined hole, which is no reason to give up those that a later salvage has left only in the copy.
-pub(crate) fn in_doubt(copy: &pb::Copy, log: &Extract) -> Vec<pb::Hole> {
-    if log.salvaged_in > 0 && log.salvaged_in == copy.salvaged_in {
-        return Vec::new();
-    }
-    let is_salvaged_again = log.salvaged_in > copy.salvaged_in;
-    copy.holes.iter().filter(|hole| !(hole.is_joined && is_salvaged_again)).copied().collect()
+/// holes. Any other has records in a hole that stands for several, so the copy begins again, and health says what that may cost.
+pub(crate) fn in_doubt<'a>(copy: &'a pb::Copy, log: &Extract) -> &'a [pb::Hole] {
+    if log.salvaged_in > 0 && log.salvaged_in == copy.salvaged_in { &[] } else { &copy.holes }
 }
 
 /// The first offset in these holes at which the log that has given the answer `first` has a batch with records.

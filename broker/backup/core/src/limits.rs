@@ -55,7 +55,7 @@ pub const RELOAD_MS_MAX: Millis = 30_000;
 pub const ALL_KEEPS_MS: Millis = 60_000;
 
 /// A copy tells this many holes apart, since its row in every cut has them. The last one then stands for all later ones too, with the
-/// records between them, so the copy begins again in any log that names no salvage or an earlier one.
+/// records between them, so the copy begins again in any log that names another salvage or none.
 pub const HOLES_MAX: usize = 16;
 /// Health names this many ranges of offsets that were uploaded again after a salvage, oldest first. Every heartbeat has them.
 pub const REPLACED_NAMED_MAX: usize = 20;

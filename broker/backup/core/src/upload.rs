@@ -218,7 +218,7 @@ impl Part {
     /// Passes the answer on, unless the log cannot be read there.
     async fn search_holes(&mut self, leader: Leader<'_>, log: Extract) -> Result<Extract, ApiError> {
         let in_doubt = holes::in_doubt(&self.copy, &log);
-        self.filled = holes::first_filled(leader, self.at, &in_doubt, &log).await?;
+        self.filled = holes::first_filled(leader, self.at, in_doubt, &log).await?;
         Ok(log)
     }
 

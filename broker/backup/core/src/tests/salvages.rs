@@ -43,7 +43,7 @@ fn salvage(world: &mut World, lost: Range<u64>) {
 }
 
 fn hole(offsets: Range<u64>) -> pb::Hole {
-    pb::Hole { base: offsets.start, end: offsets.end, is_joined: false }
+    pb::Hole { base: offsets.start, end: offsets.end }
 }
 
 /// Elects a replica whose log differs only in its hole.
@@ -311,17 +311,15 @@ fn the_last_hole_of_a_copy_covers_those_that_it_has_no_room_for() {
     let (mut known, count) = (Vec::new(), HOLES_MAX as u64);
     holes::add(&mut known, (0..count + 2).rev().map(|index| hole(10 * index..10 * index + 1)));
     assert_eq!(known.len(), HOLES_MAX);
-    assert_eq!(known.last(), Some(&pb::Hole { is_joined: true, ..hole(10 * (count - 1)..10 * (count + 1) + 1) }));
+    assert_eq!(known.last(), Some(&hole(10 * (count - 1)..10 * (count + 1) + 1)));
 }
 
 #[test]
-fn the_records_between_joined_holes_do_not_make_a_copy_begin_again_after_another_salvage() {
+fn holes_that_a_copy_cannot_tell_apart_are_searched_in_every_log_with_another_salvage() {
     let mut copy = pb::Copy { salvaged_in: 5, ..pb::Copy::default() };
     holes::add(&mut copy.holes, (0..=HOLES_MAX as u64).map(|index| hole(10 * index..10 * index + 1)));
-    // This one begins before the joined hole, and merges with it.
-    holes::add(&mut copy.holes, [hole(10 * HOLES_MAX as u64 - 15..10 * HOLES_MAX as u64)]);
     let searched = |salvaged_in| holes::in_doubt(&copy, &Extract { salvaged_in, ..Extract::default() }).len();
-    assert_eq!([0, 4, 5, 6].map(searched), [HOLES_MAX, HOLES_MAX, 0, HOLES_MAX - 1]);
+    assert_eq!([0, 4, 5, 6].map(searched), [HOLES_MAX, HOLES_MAX, 0, HOLES_MAX]);
 }
 
 #[test]
