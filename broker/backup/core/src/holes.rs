@@ -85,7 +85,7 @@ pub(crate) fn below(holes: &[pb::Hole], offset: u64) -> Vec<pb::Hole> {
 }
 
 /// The holes of the copy that it has to fill if a new leader's log has records there. Two logs that name the same salvage have the same
-/// holes. Any other has records in a hole that stands for several, so the copy begins again, and health says what that may cost.
+/// holes. Any other log is searched. It has records in a hole that stands for several, so such a copy begins again, once.
 pub(crate) fn in_doubt<'a>(copy: &'a pb::Copy, log: &Extract) -> &'a [pb::Hole] {
     if log.salvaged_in > 0 && log.salvaged_in == copy.salvaged_in { &[] } else { &copy.holes }
 }

@@ -2,6 +2,7 @@
 
 use archive::{Moment, tail_base};
 use bytes::Bytes;
+use prost::Message;
 use protocol::batch::{self, BatchBuilder, Compression, Header};
 use protocol::extract::Extract;
 use protocol::ids::LeaderEpoch;
@@ -320,6 +321,31 @@ fn holes_that_a_copy_cannot_tell_apart_are_searched_in_every_log_with_another_sa
     holes::add(&mut copy.holes, (0..=HOLES_MAX as u64).map(|index| hole(10 * index..10 * index + 1)));
     let searched = |salvaged_in| holes::in_doubt(&copy, &Extract { salvaged_in, ..Extract::default() }).len();
     assert_eq!([0, 4, 5, 6].map(searched), [HOLES_MAX, HOLES_MAX, 0, HOLES_MAX]);
+}
+
+#[test]
+fn a_copy_with_more_gaps_than_it_tells_apart_begins_again_only_once_under_leaders_that_name_the_same_salvage() {
+    let (mut world, mut running) = sealed();
+    world.produce(0, 2 * HOLES_MAX + 10);
+    let log = world.log(0);
+    for offset in (41..log.end() - 1).step_by(2) {
+        log.written.insert(offset, batch::gap(offset, offset + 1, 0));
+    }
+    for (salvaged_in, begins_again) in [(1, false), (1, false), (3, true), (3, false), (0, true), (0, false)] {
+        let generation = world.copy(0).generation;
+        replace_leader(&mut world, Range::default(), salvaged_in);
+        world.run(&mut running, 3 * INTERVAL_MS);
+        let copy = world.copy(0);
+        assert_eq!(copy.generation != generation, begins_again, "salvaged in {salvaged_in}");
+        assert_eq!(copy.holes.len(), if salvaged_in > 0 { HOLES_MAX } else { 0 });
+        world.assert_backed_up();
+    }
+}
+
+#[test]
+fn a_hole_that_was_stored_with_the_reserved_field_is_read_as_a_whole() {
+    let stored = [1_u8 << 3, 10, 2 << 3, 30, 3 << 3, 1];
+    assert_eq!(pb::Hole::decode(stored.as_slice()).unwrap(), hole(10..30));
 }
 
 #[test]
