@@ -38,7 +38,7 @@ pub(super) struct History {
     pub(super) is_compacted: bool,
     /// The last comparison has met a gap, or a batch that compaction has changed.
     pub(super) met_rewritten: bool,
-    /// The first offsets of batches that a log was seen without. A replica that has copied such a log cannot know their age.
+    /// The first offsets of batches that compaction had removed from a leader's log before that leader trimmed past them.
     compacted_away: BTreeSet<u64>,
     /// The highest log start offset that any replica has had.
     pub(super) trimmed_to: u64,
@@ -97,9 +97,11 @@ impl History {
         times.max().filter(|_| offsets.end <= self.end)
     }
 
-    /// Notes that a log has no records at these offsets.
-    fn note_compacted_away(&mut self, offsets: std::ops::Range<u64>) {
-        self.compacted_away.extend(self.batches.range(offsets).map(|(base, _)| *base));
+    /// A leader has trimmed a log with these holes up to `start`. Retention has not removed the batches that were gone already.
+    pub(super) fn note_compacted_away(&mut self, holes: &[std::ops::Range<u64>], start: u64) {
+        for hole in holes.iter().filter(|hole| hole.start < start) {
+            self.compacted_away.extend(self.batches.range(hole.start..hole.end.min(start)).map(|(base, _)| *base));
+        }
     }
 
     /// The size of the batches that were written at these offsets of a log with these epochs, or None unless all are known.
@@ -143,9 +145,6 @@ impl History {
                 let what = || format!("its log goes from {next} to {base}: a hole");
                 holds(Law::ReplicasAgree, base <= next || self.is_compacted, what)?;
                 self.met_rewritten |= base > next;
-                self.note_compacted_away(
-                    next..next.max(if header.record_count == 0 { header.next_offset() } else { base }),
-                );
                 match self.batches.get(&base) {
                     Some(known) if *known == batch => {}
                     None if committed && base >= self.end => self.take(&header, &batch, fresh),
@@ -325,6 +324,17 @@ pub(crate) fn from_files(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hole_hides_the_age_of_a_batch_only_once_its_leader_has_trimmed_past_it() {
+        let (mut history, batch) = (History::default(), Bytes::copy_from_slice(&protocol::batch::gap(0, 2, 7)));
+        history.take(&Header::parse(&batch).expect("a gap is a batch"), &batch, &mut Vec::new());
+        let holes = [0..2, 5..6];
+        history.note_compacted_away(&holes, 0);
+        assert!(history.compacted_away.is_empty());
+        history.note_compacted_away(&holes, 2);
+        assert_eq!(history.newest_in(0..2), Some(i64::MIN));
+    }
 
     #[test]
     fn a_tail_has_a_size_only_if_all_its_batches_are_known() {

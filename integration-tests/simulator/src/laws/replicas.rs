@@ -355,6 +355,9 @@ impl Replicas {
                 let (durable, generation) =
                     self.seen.get(&(node.id, *at)).map_or((0, 0), |s| (s.durable, s.generation));
                 let history = self.histories.entry(*at).or_default();
+                if let Some(holes) = process.retention.holes.get(at) {
+                    history.note_compacted_away(holes, partition.log().start_offset());
+                }
                 if history.is_astray(partition) {
                     history.follow(node, *at, partition.log(), 0);
                     // The followers of a leader from before a fork need not be astray themselves.
@@ -602,7 +605,7 @@ fn is_retention_due(now: Millis, process: &Process, partition: &Partition, histo
 fn keeps_retention_bytes(process: &Process, partition: &Partition, history: &History) -> bool {
     let (at, log) = (partition.at(), partition.log());
     let limit = process.image().topic_config(at.topic).retention_bytes;
-    let Some((&(start, end, bytes), limit)) = process.retained.get(&at).zip(limit) else { return false };
+    let Some((&(start, end, bytes), limit)) = process.retention.trimmed.get(&at).zip(limit) else { return false };
     let from = partition.replica().high_watermark();
     let uncommitted = match crate::linked::read(log, from, end) {
         Ok(tail) => Some(tail.iter().map(|(_, batch)| batch.len() as u64).sum::<u64>()),

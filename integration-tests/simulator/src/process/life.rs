@@ -4,13 +4,14 @@ use super::Process;
 use crate::buggify::Point;
 use crate::laws::{Law, Laws};
 use crate::outbox::Out;
+use crate::plan::DURATION_MAX_MS;
 use crate::sometimes::Sometimes;
 use crate::told::Told;
 use crate::wire::Wish;
 use broker_engine::limits::HOUSEKEEPING_MS;
 use broker_engine::metadata::feed::{Change, FeedFault, FeedReader};
 use broker_membership::lifecycle::state::{Effect, ImageSummary, Input as LifeInput};
-use broker_replica::{Lease, Now};
+use broker_replica::{Lease, Now, RoleName};
 use log::registry::Event;
 use protocol::ids::{BrokerEpoch, Millis, TopicPartition};
 use protocol::metadata::brokers::BrokerView;
@@ -198,6 +199,16 @@ impl Process {
         self.core.housekeeping_at().saturating_sub(sooner)
     }
 
+    /// Notes what compaction has removed from the logs in which records can expire now.
+    pub(super) fn note_holes(&mut self, laws: &Laws) {
+        let image = self.core.image();
+        let expires =
+            |at: TopicPartition| image.topic_config(at.topic).retention_ms.is_some_and(|ms| ms <= DURATION_MAX_MS);
+        let led = self.core.partitions().filter(|it| matches!(it.replica().role(), RoleName::Leader(_)));
+        let compacted = led.filter(|it| laws.is_compacted(it.at()) && expires(it.at()));
+        self.retention.begins(compacted.map(|it| (it.at(), it.log())));
+    }
+
     /// Housekeeping of the shard, and what other threads of a broker do meanwhile.
     pub(super) fn run_housekeeping(&mut self, moment: Now) {
         self.delete_removed();
@@ -208,7 +219,7 @@ impl Process {
         self.core.run_housekeeping(moment);
         for (at, start) in starts {
             if let Some(log) = self.core.partition(at).map(|p| p.log()).filter(|log| log.start_offset() > start) {
-                self.retained.insert(at, (log.start_offset(), log.end_offset(), log.size_bytes()));
+                self.retention.trimmed.insert(at, (log.start_offset(), log.end_offset(), log.size_bytes()));
                 self.seen.push(Sometimes::RetentionRan);
                 self.seen.extend(self.setup.misdates.then_some(Sometimes::MisdatedLogTrimmed));
             }

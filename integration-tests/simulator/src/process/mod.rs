@@ -8,6 +8,7 @@ mod life;
 mod links;
 mod look;
 mod markers;
+mod retention;
 mod room;
 mod serve;
 
@@ -152,8 +153,7 @@ pub(super) struct Process {
     truncations: u64,
     /// Segments and truncations of each log, as last seen.
     shapes: BTreeMap<TopicPartition, (usize, u64)>,
-    /// The start, the end and the size of each log just after retention last trimmed it.
-    pub(super) retained: BTreeMap<TopicPartition, (u64, u64, u64)>,
+    pub(super) retention: retention::Retention,
     /// Partitions that the present turn touched.
     pub(super) touched: BTreeSet<TopicPartition>,
     /// Flushes begun in this turn; the world says when they run.
@@ -243,7 +243,7 @@ impl Process {
             full: false,
             truncations: 0,
             shapes: BTreeMap::new(),
-            retained: BTreeMap::new(),
+            retention: retention::Retention::new(disk),
             touched: BTreeSet::new(),
             started: Vec::new(),
             finished: Vec::new(),
@@ -435,6 +435,7 @@ impl Process {
         let (moment, who) = (self.now(now), self.who());
         if moment.at >= self.housekeeping_at() {
             self.look_for_room(now);
+            self.note_holes(laws);
             self.run_housekeeping(moment);
         }
         for at in self.core.finish_turn(moment) {
