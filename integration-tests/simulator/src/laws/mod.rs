@@ -43,7 +43,7 @@ pub(super) use super::node::Node;
 use super::sometimes::Sometimes;
 use super::tally::Tally;
 use super::told::{Told, Who};
-use super::wire::{InTransaction, Wish};
+use super::wire::InTransaction;
 use alters::Alters;
 use broker_engine::metadata::feed::{FeedFault, FeedReader};
 use broker_engine::partition::Partition;
@@ -643,9 +643,8 @@ impl Laws {
 fn stops_if_poisoned(node: &Node) -> Result<(), String> {
     let Some(process) = &node.process else { return Ok(()) };
     let poisoned = process.touched.iter().find(|at| process.log_of(**at).is_some_and(log::Log::is_poisoned));
-    let stops = process.wishes.iter().any(|wish| matches!(wish, Wish::Dead(_)));
     let what = || format!("broker {} goes on although a write to {poisoned:?} has failed", node.id);
-    holds(Law::DurableSurvives, poisoned.is_none() || stops, what)
+    holds(Law::DurableSurvives, poisoned.is_none() || process.is_dying(), what)
 }
 
 /// A batch of one fact whose kind no build knows yet, as it would be stored: (base, [(kind, version, bytes)]).

@@ -23,6 +23,7 @@ use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// How a replica stood when it was last looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,6 +103,8 @@ struct Allowed {
     by_retention: bool,
     /// How far the leader of each epoch has rightly trimmed.
     by_leader: BTreeMap<LeaderEpoch, u64>,
+    /// The highest log start that each broker has had in any of its lives, and its last role.
+    shown: BTreeMap<BrokerId, (u64, RoleName)>,
 }
 
 impl Allowed {
@@ -109,6 +112,13 @@ impl Allowed {
         if let RoleName::Leader(epoch) = role {
             self.by_leader.entry(epoch).and_modify(|it| *it = start.max(*it)).or_insert(start);
         }
+    }
+
+    /// Notes a replica's log start. Returns how far it may have trimmed since it was last seen, unless retention is due.
+    fn show(&mut self, id: BrokerId, role: RoleName, start: u64) -> u64 {
+        let (highest, last_role) = self.shown.get(&id).copied().unwrap_or((start, role));
+        self.shown.insert(id, (highest.max(start), role));
+        highest.max(self.start_of(last_role)).max(self.start_of(role))
     }
 
     /// How far a replica may trim unless retention is due in its own log.
@@ -360,9 +370,10 @@ impl Replicas {
                 }
                 if history.is_astray(partition) {
                     history.follow(node, *at, partition.log(), 0);
+                    let (allowed, start) = (self.allowed.entry(*at).or_default(), partition.log().start_offset());
+                    allowed.show(node.id, partition.replica().role(), start);
                     // The followers of a leader from before a fork need not be astray themselves.
                     if let role @ RoleName::Leader(_) = partition.replica().role() {
-                        let (allowed, start) = (self.allowed.entry(*at).or_default(), partition.log().start_offset());
                         let most = allowed.start_of(role).max(history.trimmed_to);
                         let is_due = start <= most || is_retention_due(now, process, partition, history, most);
                         allowed.note(role, if is_due { start } else { most });
@@ -375,6 +386,7 @@ impl Replicas {
                     *at,
                     &history.follow(node, *at, partition.log(), partition.replica().high_watermark()),
                 )?;
+                self.judge_first_start(now, process, partition)?;
                 if self.look_at(now, process, partition, node.tainted, values)? {
                     cut.push(*at);
                 }
@@ -388,7 +400,45 @@ impl Replicas {
                 self.seen.remove(&(node.id, *at));
             }
         }
+        if process.is_dying() {
+            process.shard().partitions().for_each(|partition| self.allow_last_trim(now, process, partition));
+        }
         Ok(cut)
+    }
+
+    /// A leader that stops in this turn may have trimmed its log on disk only. It may have gone as far as retention is due.
+    fn allow_last_trim(&mut self, now: Millis, process: &Process, partition: &Partition) {
+        let (at, log, replica) = (partition.at(), partition.log(), partition.replica());
+        let role @ RoleName::Leader(_) = replica.role() else { return };
+        let Some((history, allowed)) = self.histories.get_mut(&at).zip(self.allowed.get_mut(&at)) else { return };
+        if !allowed.by_retention {
+            return;
+        }
+        let (from, mut bytes) = (log.start_offset().max(allowed.start_of(role)), log.size_bytes());
+        let holes = process.retention.holes.get(&at).map(Vec::as_slice).unwrap_or_default();
+        for segment in log.segments().iter().take_while(|segment| segment.next <= replica.high_watermark()) {
+            bytes = bytes.saturating_sub(segment.bytes);
+            history.note_compacted_away(holes, segment.next);
+            let is_due = has_expired(now, process, at, history, from..segment.next)
+                || keeps_retention_bytes(process, partition, history, (log.end_offset(), bytes));
+            if is_due {
+                allowed.note(role, segment.next);
+            } else if segment.next > from {
+                return;
+            }
+        }
+    }
+
+    /// A trim needs a reason even if it is first seen after a restart. Damage that the start has reported is one.
+    fn judge_first_start(&mut self, now: Millis, process: &Process, partition: &Partition) -> Result<(), String> {
+        let (at, who, start) = (partition.at(), process.who(), partition.log().start_offset());
+        let most = self.allowed.entry(at).or_default().show(who.id, partition.replica().role(), start);
+        let is_known = self.seen.get(&(who.id, at)).is_some_and(|seen| seen.life == who.life);
+        let is_due = |history: &History| is_retention_due(now, process, partition, history, most);
+        let has_reason = is_known || start <= most || !process.is_whole(at) || self.history(at).is_some_and(is_due);
+        let what =
+            || format!("{at}: broker {} comes back with its head dropped up to {start}, allowed is {most}", who.id);
+        holds(Law::TrimsAreCommitted, has_reason, what)
     }
 
     fn look_at(
@@ -598,32 +648,39 @@ fn may_commit(process: &Process, at: TopicPartition) -> bool {
 
 /// Whether retention was right to remove the records between an offset and the start of a log.
 fn is_retention_due(now: Millis, process: &Process, partition: &Partition, history: &History, from: u64) -> bool {
-    has_expired(now, process, partition, history, from) || keeps_retention_bytes(process, partition, history)
+    let (at, start) = (partition.at(), partition.log().start_offset());
+    let trimmed = process.retention.trimmed.get(&at).filter(|(to, _, _)| *to == start);
+    has_expired(now, process, at, history, from..start)
+        || trimmed.is_some_and(|&(_, end, bytes)| keeps_retention_bytes(process, partition, history, (end, bytes)))
 }
 
-/// Whether retention has trimmed a log to its start, and left it at least `retention.bytes` of committed batches.
-fn keeps_retention_bytes(process: &Process, partition: &Partition, history: &History) -> bool {
-    let (at, log) = (partition.at(), partition.log());
-    let limit = process.image().topic_config(at.topic).retention_bytes;
-    let Some((&(start, end, bytes), limit)) = process.retention.trimmed.get(&at).zip(limit) else { return false };
+/// Whether a log with this end and size has at least `retention.bytes` of committed batches.
+fn keeps_retention_bytes(
+    process: &Process,
+    partition: &Partition,
+    history: &History,
+    (end, bytes): (u64, u64),
+) -> bool {
+    let Some(limit) = process.image().topic_config(partition.at().topic).retention_bytes else { return false };
+    let log = partition.log();
     let from = partition.replica().high_watermark();
     let uncommitted = match crate::linked::read(log, from, end) {
         Ok(tail) => Some(tail.iter().map(|(_, batch)| batch.len() as u64).sum::<u64>()),
         Err(_) => history.bytes_in(log.epochs().entries(), from..end),
     };
-    start == log.start_offset() && uncommitted.is_some_and(|tail| bytes.saturating_sub(tail) >= limit)
+    uncommitted.is_some_and(|tail| bytes.saturating_sub(tail) >= limit)
 }
 
-/// Whether all batches between an offset and the start of a log are older than `retention.ms`.
-fn has_expired(now: Millis, process: &Process, partition: &Partition, history: &History, from: u64) -> bool {
-    let limit = process.image().topic_config(partition.at().topic).retention_ms.filter(|ms| *ms <= DURATION_MAX_MS);
+/// Whether all batches at these offsets are older than `retention.ms`.
+fn has_expired(now: Millis, process: &Process, at: TopicPartition, history: &History, offsets: Range<u64>) -> bool {
+    let limit = process.image().topic_config(at.topic).retention_ms.filter(|ms| *ms <= DURATION_MAX_MS);
     let time = process.setup.clock.latest_for_retention(now);
-    let newest = history.newest_in(from..partition.log().start_offset());
+    let newest = history.newest_in(offsets);
     limit.zip(newest).is_some_and(|(ms, newest)| newest <= time.saturating_sub_unsigned(ms))
 }
 
 /// A comparison on a sound disk has left out these offsets, which must not be because the log cannot be read.
-fn judge_readable(id: BrokerId, at: TopicPartition, log: &log::Log, left: std::ops::Range<u64>) -> Result<(), String> {
+fn judge_readable(id: BrokerId, at: TopicPartition, log: &log::Log, left: Range<u64>) -> Result<(), String> {
     let (next, upto) = (left.start, left.end);
     let error = (next < upto && !log.is_poisoned()).then(|| crate::linked::read(log, next, upto).err()).flatten();
     holds(Law::EveryOffsetIsReadable, error.is_none(), || format!("{at}: broker {id} cannot read {next}: {error:?}"))
@@ -658,6 +715,17 @@ mod tests {
         allowed.note(follower(11), 21);
         let roles = [follower(10), follower(11), RoleName::Leaderless];
         assert_eq!(roles.map(|role| allowed.start_of(role)), [21, 3, 3]);
+    }
+
+    #[test]
+    fn a_restarted_replica_may_have_trimmed_only_as_far_as_its_last_leader() {
+        let mut allowed = Allowed { by_retention: true, ..Allowed::default() };
+        let id = BrokerId(1);
+        allowed.show(id, RoleName::Follower(BrokerId(2), LeaderEpoch(10)), 5);
+        allowed.note(RoleName::Leader(LeaderEpoch(10)), 21);
+        allowed.note(RoleName::Leader(LeaderEpoch(11)), 40);
+        assert_eq!(allowed.show(id, RoleName::Idle, 21), 21);
+        assert_eq!(allowed.show(id, RoleName::Idle, 40), 21);
     }
 
     #[test]

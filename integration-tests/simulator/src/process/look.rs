@@ -3,6 +3,7 @@
 use super::Process;
 use super::serve::value_of;
 use crate::laws::Contents;
+use crate::wire::Wish;
 use broker_engine::partition::{Partition, log_config};
 use broker_membership::lifecycle::state::Phase;
 use log::data_dir::DataDir;
@@ -49,6 +50,11 @@ impl Process {
     /// It has asked to leave.
     pub(crate) fn wants_to_leave(&self) -> bool {
         matches!(self.lifecycle.phase(), Phase::ShuttingDown | Phase::Stopped)
+    }
+
+    /// It stops at the end of this turn, so its disk may show changes that its logs in memory do not.
+    pub(crate) fn is_dying(&self) -> bool {
+        self.wishes.iter().any(|wish| matches!(wish, Wish::Dead(_)))
     }
 
     /// Where it is in its life, and with its metadata.

@@ -6,18 +6,20 @@ use super::contents::{compare_except, latest};
 use super::cuts::span;
 use super::history::{Batch, History, committed};
 use super::{BackupLaws, Election};
-use crate::clock::wall;
+use crate::clock::{Clock, wall};
 use crate::laws::{Law, holds};
 use crate::linked::{is_linked, partitions_in, read};
 use crate::process::Process;
+use crate::told::Who;
 use crate::world::World;
 use broker_engine::partition::Partition;
+use broker_replica::RoleName;
 use bytes::Bytes;
 use log::Log;
 use protocol::batch::{Header, batches};
 use protocol::extract::Position;
-use protocol::ids::TopicPartition;
-use std::collections::BTreeSet;
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
 
 fn end_of(log: &Log) -> Position {
     let offset = log.end_offset();
@@ -62,42 +64,97 @@ fn table_of(log: &Log, start: u64) -> Option<BTreeSet<u64>> {
     Some(latest(&found, start).values().filter(|it| !it.is_tombstone).map(|it| it.offset).collect())
 }
 
+/// A replica, and what retention goes by in it.
+#[derive(Debug, Clone, Copy)]
+struct Shown {
+    who: Who,
+    role: RoleName,
+    /// The highest log start that its broker has had.
+    start: u64,
+    end: Position,
+    retention_ms: Option<u64>,
+    retention_bytes: Option<u64>,
+    clock: Clock,
+}
+
+/// How far the logs of a partition were trimmed.
+#[derive(Debug, Default)]
+pub(super) struct Starts {
+    first_seen: Millis,
+    replicas: BTreeMap<BrokerId, Shown>,
+    by_leader: BTreeMap<LeaderEpoch, u64>,
+}
+
+impl Starts {
+    /// Returns the replica as it was last seen, and how far it or its leaders had trimmed.
+    fn show(&mut self, shown: Shown) -> (Shown, u64) {
+        let before = self.replicas.get(&shown.who.id).copied().unwrap_or(Shown { start: 0, ..shown });
+        self.replicas.insert(shown.who.id, Shown { start: shown.start.max(before.start), ..shown });
+        let mut from = before.start;
+        for role in [before.role, shown.role] {
+            if let RoleName::Leader(epoch) | RoleName::Follower(_, epoch) = role {
+                let by_leader = self.by_leader.entry(epoch).or_default();
+                from = from.max(*by_leader);
+                if role == RoleName::Leader(epoch) {
+                    *by_leader = shown.start.max(*by_leader);
+                }
+            }
+        }
+        (before, from)
+    }
+}
+
 impl BackupLaws {
-    /// A replica has had its turn. In a restored partition, only a request or retention may have trimmed it beyond `from`.
+    /// A replica has had its turn. In a restored partition, only the cut, a request, its leader or retention may have trimmed it.
     pub(super) fn judge_start(
         &mut self,
         world: &World,
         process: &Process,
         partition: &Partition,
-        from: u64,
     ) -> Result<(), String> {
-        let (at, who, start) = (partition.at(), process.who(), partition.log().start_offset());
-        let (first_seen, by) = self.shown.entry(at).or_insert_with(|| (world.now, Default::default()));
-        // A process may have been killed in the turn in which it trimmed.
-        let has_restarted = by.insert(who.id, who) != Some(who);
-        let (from, arrival, image) = (from.max(world.laws.deletion_asked(at)), wall(*first_seen), process.image());
-        if start <= from
-            || has_restarted
-            || !self.restored.contains_key(&at)
-            || image.links.of_topic(at.topic).is_some()
-        {
+        let (at, who, start, image) = (partition.at(), process.who(), partition.log().start_offset(), process.image());
+        let config = image.topic_config(at.topic);
+        let shown = Shown {
+            who,
+            role: partition.replica().role(),
+            start,
+            end: end_of(partition.log()),
+            retention_ms: config.retention_ms,
+            retention_bytes: config.retention_bytes,
+            clock: process.setup.clock,
+        };
+        let starts = self.starts.entry(at).or_insert_with(|| Starts { first_seen: world.now, ..Starts::default() });
+        let ((before, from), arrival) = (starts.show(shown), wall(starts.first_seen));
+        let Some(origin) = self.restored.get(&at).filter(|_| image.links.of_topic(at.topic).is_none()) else {
+            return Ok(());
+        };
+        let from = from.max(world.laws.deletion_asked(at));
+        if start <= from {
             return Ok(());
         }
-        let written = self.histories[&at].before(end_of(partition.log()));
+        let row = self.cuts.get(origin.cut).and_then(|(state, _)| span(state, origin.at));
+        let from = from.max(row.map_or(0, |(first, _)| first));
+        let has_restarted = before.who != who;
+        if start <= from || (has_restarted && !process.is_whole(at)) {
+            return Ok(());
+        }
+        // The turn in which a process is killed is not seen, so a trim in it goes by the log and the settings before it.
+        let (trimmer, upto) =
+            if has_restarted { (before, before.end.offset) } else { (shown, partition.replica().high_watermark()) };
+        let written = self.histories[&at].before(trimmer.end);
         let between = |after: u64, upto: u64| {
             written.iter().filter(move |it| (after + 1..=upto).contains(&it.header.next_offset()))
         };
-        let kept: u64 = between(start, partition.replica().high_watermark()).map(|it| it.bytes.len() as u64).sum();
+        let kept: u64 = between(start, upto).map(|it| it.bytes.len() as u64).sum();
         // The timestamps of a lost cluster may lie in its successor's future.
         let restored_below = Some(image.links.foreign_log(at).restored_below.0);
         let times = between(from, start).filter(|it| !it.records.is_empty()).map(|it| {
             it.header.max_timestamp.min(if it.header.leader_epoch < restored_below { arrival } else { i64::MAX })
         });
-        let (newest, config) = (times.max(), image.topic_config(at.topic));
-        let now = process.setup.clock.latest_for_retention(world.now);
-        let has_expired = config.retention_ms.is_some_and(|ms| newest <= Some(now.saturating_sub_unsigned(ms)));
+        let (newest, now) = (times.max(), trimmer.clock.latest_for_retention(world.now));
+        let has_expired = trimmer.retention_ms.is_some_and(|ms| newest <= Some(now.saturating_sub_unsigned(ms)));
         let what = || format!("{at}: broker {} drops {from}..{start} of {newest:?} ms, and keeps {kept} bytes", who.id);
-        holds(Law::TrimsAreCommitted, has_expired || config.retention_bytes.is_some_and(|limit| kept >= limit), what)
+        holds(Law::TrimsAreCommitted, has_expired || trimmer.retention_bytes.is_some_and(|limit| kept >= limit), what)
     }
 
     pub(in crate::backed) fn judge_logs(&mut self, world: &World) -> Result<(), String> {
@@ -164,6 +221,18 @@ impl BackupLaws {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replica_may_trim_as_far_as_its_leader_and_not_as_far_as_any_other() {
+        let mut starts = Starts::default();
+        let mut show = |id, role, start| {
+            let (who, end, clock) = (Who { id: BrokerId(id), life: 1 }, Position::default(), Clock::new(1_000, 0));
+            starts.show(Shown { who, role, start, end, retention_ms: None, retention_bytes: None, clock }).1
+        };
+        show(1, RoleName::Leader(LeaderEpoch(10)), 21);
+        assert_eq!(show(2, RoleName::Follower(BrokerId(1), LeaderEpoch(10)), 21), 21);
+        assert_eq!(show(3, RoleName::Leader(LeaderEpoch(11)), 21), 0);
+    }
 
     #[test]
     fn an_election_gives_up_only_older_batches_that_the_elected_log_lacks() {

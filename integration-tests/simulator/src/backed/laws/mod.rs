@@ -99,8 +99,7 @@ pub(crate) struct BackupLaws {
     /// By cut: where the RPO began. Each is judged again until every log has shown which of its doubted records it has kept.
     stated_rpos: BTreeMap<u64, Millis>,
     removed: BTreeMap<(BrokerId, TopicPartition), Removed>,
-    /// When each partition was first seen, and the process that has last shown each of its replicas.
-    shown: BTreeMap<TopicPartition, (Millis, BTreeMap<BrokerId, Who>)>,
+    starts: BTreeMap<TopicPartition, logs::Starts>,
     restored: BTreeMap<TopicPartition, restores::Origin>,
     /// The controllers' image, as last seen.
     image: MetadataImage,
@@ -165,9 +164,8 @@ impl BackupLaws {
             let Some(history) = self.history(image, at) else { continue };
             let high_watermark = partition.replica().high_watermark();
             history.look(&world.nodes[&process.who().id], partition, high_watermark)?;
-            let deleted_to = history.deleted_to;
-            history.deleted_to = deleted_to.max(partition.log().start_offset());
-            self.judge_start(world, process, partition, deleted_to)?;
+            history.deleted_to = history.deleted_to.max(partition.log().start_offset());
+            self.judge_start(world, process, partition)?;
             if self.is_copy {
                 continue;
             }
