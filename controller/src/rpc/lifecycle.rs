@@ -85,6 +85,7 @@ impl Lifecycle for LifecycleService {
             return Err(ApiError::new(ErrorCode::StaleBrokerView, text).into());
         }
         report.check_comparable(&self.0.feed)?;
+        let history_confirmed = report.confirms(&self.0.feed);
         if self.0.disk_counters.expose(&mut command, counter) {
             tracing::warn!(%broker, "the broker runs on an old copy of its disk: none of its replicas counts as complete");
         }
@@ -94,6 +95,7 @@ impl Lifecycle for LifecycleService {
                 batch_no: registered.batch_no.0,
                 proof_admissible: registered.proof_admissible,
                 max_inter_dc_rtt_ms: self.0.timers.rtt_ms,
+                history_confirmed,
             })),
             other => Err(other.unexpected().into()),
         }

@@ -84,7 +84,7 @@ pub fn is_unjudged(path: &Path) -> bool {
     partition_of(path).is_some() || Orphan::of(path).is_some() || super::last_writes::is_unsettled(path)
 }
 
-fn partition_of(path: &Path) -> Option<TopicPartition> {
+pub(super) fn partition_of(path: &Path) -> Option<TopicPartition> {
     let (name, _) = path.file_name()?.to_str()?.strip_suffix(DAMAGED)?.split_once('.')?;
     parse_partition(name).map(|(topic, partition)| TopicPartition { topic: TopicId(topic), partition })
 }

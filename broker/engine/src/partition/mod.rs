@@ -38,6 +38,7 @@ pub mod strays;
 #[cfg(test)]
 mod tests;
 mod truncation;
+pub mod unconfirmed;
 pub mod unknown_outcomes;
 mod writing;
 

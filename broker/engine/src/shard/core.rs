@@ -16,6 +16,7 @@ mod repair;
 mod rewinds;
 #[cfg(test)]
 mod tests;
+mod unconfirmed;
 
 use bytes::Bytes;
 use log::data_dir::DataDir;
@@ -133,6 +134,8 @@ pub struct ShardCore<Io> {
     overruled: BTreeMap<TopicPartition, Range<u64>>,
     /// Partitions that the registry marks as set aside because the image had no replica of them here, until they have a new log.
     strayed: BTreeSet<TopicPartition>,
+    /// Partitions whose logs are kept and reported when they leave, because the controllers may have gone back.
+    unconfirmed: BTreeSet<TopicPartition>,
     /// Partitions to look at when the turn ends.
     touched: BTreeSet<TopicPartition>,
     deadlines: BTreeSet<(Millis, TopicPartition)>,
@@ -181,6 +184,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             unpurged: BTreeSet::new(),
             overruled: BTreeMap::new(),
             strayed: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
             touched: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             deadline_of: BTreeMap::new(),
@@ -578,6 +582,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             self.plan_everything(now);
         }
         self.forget_finished_purges();
+        self.end_unconfirmed();
         self.check_busy();
         self.partitions.remember_ends(now);
         self.measure_loads(now.at);

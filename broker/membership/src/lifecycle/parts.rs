@@ -73,6 +73,12 @@ impl Registrant {
         let current = HistoryPoint::of(image);
         self.stored.filter(|stored| stored.incarnation == current.incarnation).unwrap_or(current)
     }
+
+    /// Whether nothing proves that the controllers know all that has happened to the logs on disk. `is_confirmed` is their verdict on
+    /// [`Self::known_history`]. What a new incarnation may have lost is in its `image`.
+    pub(super) fn lacks_proof(&self, image: &MetadataImage, is_confirmed: bool) -> bool {
+        self.stored.is_none_or(|stored| stored.incarnation == image.cluster.incarnation && !is_confirmed)
+    }
 }
 
 pub struct LifecycleParts {

@@ -22,6 +22,7 @@ use crate::limits;
 use broker_engine::disk::recovery;
 use broker_engine::disk::restart_state::RestartState;
 use broker_engine::fatal::Fatal;
+use broker_engine::partition::unconfirmed;
 
 fn command() -> CallOptions {
     CallOptions::command(Repeat::Harmless, Duration::from_millis(limits::REGISTER_DEADLINE_MS))
@@ -143,15 +144,21 @@ pub(super) async fn send_proof(
     Ok(())
 }
 
-/// Stores the new epoch. Tries again while the disk has no room.
+/// Stores the new epoch, and before that marks the [`unconfirmed`] logs. Tries again while the disk has no room.
 pub(super) async fn store_epoch(
     parts: Arc<LifecycleParts>,
     events: mpsc::Sender<Event>,
     claimed: BrokerEpoch,
     epoch: BrokerEpoch,
+    history_confirmed: bool,
 ) {
     let incarnation = parts.handles.controllers.history.incarnation();
     let store = move |parts: Arc<LifecycleParts>| {
+        // A process that registers again has followed the metadata since its first registration.
+        let (image, is_first) = (parts.handles.images.load(), parts.registered.borrow().is_none());
+        if is_first && parts.registrant.lacks_proof(&image, history_confirmed) {
+            unconfirmed::mark(&parts.data, &image, parts.registrant.me)?;
+        }
         if incarnation > 1 {
             parts.handles.controllers.history.store(&parts.data, incarnation)?;
         }
@@ -220,6 +227,19 @@ mod tests {
         assert_eq!(named(Some(at(1, 50)), at(1, 70)), (50, 150), "a longer history may be another one");
         assert_eq!(named(Some(at(1, 50)), at(protocol::metadata::recovery::next_incarnation(1, 7), 70)), (70, 170));
         assert_eq!(named(None, at(1, 2)), (2, 102));
+    }
+
+    #[test]
+    fn only_a_confirmed_copy_or_a_recovery_spares_a_broker_its_doubt() {
+        let of = |incarnation| {
+            let mut image = MetadataImage::default();
+            image.cluster.incarnation = incarnation;
+            image
+        };
+        let (with, without) = (registrant(BrokerId(1), Some(HistoryPoint::of(&of(1)))), registrant(BrokerId(1), None));
+        assert!(with.lacks_proof(&of(1), false) && !with.lacks_proof(&of(1), true));
+        assert!(!with.lacks_proof(&of(2), false));
+        assert!(without.lacks_proof(&of(1), true), "the controllers have only confirmed their own image");
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub struct LifecycleTask {
     claimed: BrokerEpoch,
     /// Whether the controller will accept a restart proof for the claimed epoch.
     proof_admissible: bool,
+    /// Whether the controller has found the metadata on disk in its history.
+    history_confirmed: bool,
     ended: Option<bool>,
 }
 
@@ -54,6 +56,7 @@ impl LifecycleTask {
             queue,
             claimed: BrokerEpoch(0),
             proof_admissible: false,
+            history_confirmed: false,
             ended: None,
         }
     }
@@ -127,6 +130,7 @@ impl LifecycleTask {
                 tracing::info!(epoch, previous = claimed.0, admissible, "registered");
                 self.claimed = claimed;
                 self.proof_admissible = response.proof_admissible;
+                self.history_confirmed = response.history_confirmed;
                 let epoch = BrokerEpoch(response.broker_epoch);
                 self.step(Input::Registered { epoch, rtt_ms: response.max_inter_dc_rtt_ms });
             }
@@ -280,7 +284,7 @@ impl LifecycleTask {
     }
 
     fn store_epoch(&self, epoch: BrokerEpoch) {
-        tokio::spawn(store_epoch(self.parts.clone(), self.events.clone(), self.claimed, epoch));
+        tokio::spawn(store_epoch(self.parts.clone(), self.events.clone(), self.claimed, epoch, self.history_confirmed));
     }
 
     fn prove(&self, epoch: BrokerEpoch) {

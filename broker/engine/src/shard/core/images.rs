@@ -64,7 +64,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         let purged = &self.unpurged | purged;
         let mine = |at| owner(at, count) == index;
         let Some(ops) = plan(&self.local, &image, me, scope, &purged, mine) else { return };
-        match self.judge_last_writes() {
+        match self.judge_last_writes().and_then(|()| self.load_unconfirmed()) {
             Ok(()) => self.planned = true,
             Err(error) if error.shortage().is_some() => {
                 (self.postponed, self.unpurged) = (true, purged);
@@ -125,11 +125,12 @@ impl<Io: CoreIo> ShardCore<Io> {
     pub(super) fn carry_out(&mut self, op: Op, epoch: BrokerEpoch, now: Now) -> Result<(), LogError> {
         self.kept.clear();
         // At older versions, the epochs do not tell a topic from before a recovery from one that was created after it.
-        let keeps_purged = self.image.cluster.allows(Feature::DataCentreLoss);
+        let keeps_purged =
+            self.image.cluster.allows(Feature::DataCentreLoss) || self.unconfirmed.contains(&subject(&op));
         if removal(&op).is_some() {
             let kind = match op {
                 Op::Purge(_) => keeps_purged.then_some(set_aside::PURGED),
-                _ => Some(set_aside::MOVED),
+                _ => Some(self.kind_of_moved(subject(&op))),
             };
             self.settle_former(subject(&op), kind).inspect_err(|_| self.withdraw(subject(&op), now))?;
         }
@@ -151,7 +152,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                 self.withdraw(at, now);
                 self.local.insert(at, Local::Leaving);
             }
-            Op::SetAside(at) => self.set_aside(at, set_aside::MOVED, now)?,
+            Op::SetAside(at) => self.set_aside(at, self.kind_of_moved(at), now)?,
             Op::Remove(at) if self.overruled_offsets(at).is_some() => self.set_aside(at, set_aside::MOVED, now)?,
             Op::Remove(at) if self.has_records_to_rewind(at) => {
                 // A closed log no longer shows why it has to be kept. In this state, the next plan sets it aside anyway.
@@ -229,14 +230,18 @@ impl<Io: CoreIo> ShardCore<Io> {
         Some((from..log.end_offset(), order.is_reported))
     }
 
-    /// Whether a recovery or an election may have lost records that were acknowledged up to this epoch. If their partition is gone, only
-    /// their [age](crate::partition::age) counts, so it does not matter which images this broker has seen. `age` gets the epoch to go by.
+    /// Whether a recovery, an election or controllers that have gone back may have lost records that were acknowledged up to this epoch. If
+    /// their partition is gone, only their [age](crate::partition::age) counts, so it does not matter which images this broker has seen.
+    /// `age` gets the epoch to go by.
     pub(super) fn may_have_lost(
         &self,
         at: TopicPartition,
         agreed: LeaderEpoch,
         age: impl FnOnce(LeaderEpoch) -> LeaderEpoch,
     ) -> bool {
+        if self.unconfirmed.contains(&at) {
+            return true;
+        }
         let created = self.log_of(at).and_then(|log| log.provenance().topic_created_ms);
         let is_wanted = self.image.topics.get(at.topic).is_some_and(|topic| {
             (topic.is_live() || topic.is_restorable()) && created.is_none_or(|ms| ms == topic.created_ms)

@@ -6,6 +6,7 @@ mod lending;
 mod links;
 mod rebuilds;
 mod recoveries;
+mod unconfirmed;
 
 use super::*;
 use crate::fatal::Fatal;
