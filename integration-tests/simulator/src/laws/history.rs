@@ -38,8 +38,6 @@ pub(super) struct History {
     pub(super) is_compacted: bool,
     /// The last comparison has met a gap, or a batch that compaction has changed.
     pub(super) met_rewritten: bool,
-    /// The first offsets of batches that compaction had removed from a leader's log before that leader trimmed past them.
-    compacted_away: BTreeSet<u64>,
     /// The highest log start offset that any replica has had.
     pub(super) trimmed_to: u64,
     /// When a log was first seen to end at each offset.
@@ -80,8 +78,8 @@ impl History {
     }
 
     /// The time of the newest batch at these offsets, or None unless all are known. A batch that is dated in the future or before
-    /// 2017 counts from its arrival.
-    pub(super) fn newest_in(&self, offsets: std::ops::Range<u64>) -> Option<i64> {
+    /// 2017 counts from its arrival. Those in the `holes` of a log do not count, because a copy of a compacted log cannot know their age.
+    pub(super) fn newest_in(&self, offsets: std::ops::Range<u64>, holes: &[std::ops::Range<u64>]) -> Option<i64> {
         let time = |header: Header| {
             let reached = self.reached_at.range(header.next_offset()..).map(|(_, at)| crate::clock::wall(*at));
             let (arrival, stamp) = (reached.min().unwrap_or(i64::MAX), header.max_timestamp);
@@ -93,15 +91,9 @@ impl History {
         };
         let headers = self.batches.range(..offsets.end).rev().filter_map(|(_, batch)| Header::parse(batch).ok());
         let within = headers.take_while(|header| header.next_offset() > offsets.start);
-        let times = within.map(|it| if self.compacted_away.contains(&it.base_offset) { i64::MIN } else { time(it) });
+        let is_gone = |header: &Header| holes.iter().any(|hole| hole.contains(&header.base_offset));
+        let times = within.map(|it| if is_gone(&it) { i64::MIN } else { time(it) });
         times.max().filter(|_| offsets.end <= self.end)
-    }
-
-    /// A leader has trimmed a log with these holes up to `start`. Retention has not removed the batches that were gone already.
-    pub(super) fn note_compacted_away(&mut self, holes: &[std::ops::Range<u64>], start: u64) {
-        for hole in holes.iter().filter(|hole| hole.start < start) {
-            self.compacted_away.extend(self.batches.range(hole.start..hole.end.min(start)).map(|(base, _)| *base));
-        }
     }
 
     /// The size of the batches that were written at these offsets of a log with these epochs, or None unless all are known.
@@ -326,14 +318,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hole_hides_the_age_of_a_batch_only_once_its_leader_has_trimmed_past_it() {
+    fn a_hole_hides_the_age_of_a_batch_only_in_the_log_that_has_the_hole() {
         let (mut history, batch) = (History::default(), Bytes::copy_from_slice(&protocol::batch::gap(0, 2, 7)));
         history.take(&Header::parse(&batch).expect("a gap is a batch"), &batch, &mut Vec::new());
-        let holes = [0..2, 5..6];
-        history.note_compacted_away(&holes, 0);
-        assert!(history.compacted_away.is_empty());
-        history.note_compacted_away(&holes, 2);
-        assert_eq!(history.newest_in(0..2), Some(i64::MIN));
+        history.reached_at.insert(2, 100);
+        assert_eq!(history.newest_in(0..2, &[0..2, 5..6]), Some(i64::MIN));
+        assert_eq!(history.newest_in(0..2, &[]), Some(crate::clock::wall(100)));
     }
 
     #[test]

@@ -365,9 +365,6 @@ impl Replicas {
                 let (durable, generation) =
                     self.seen.get(&(node.id, *at)).map_or((0, 0), |s| (s.durable, s.generation));
                 let history = self.histories.entry(*at).or_default();
-                if let Some(holes) = process.retention.holes.get(at) {
-                    history.note_compacted_away(holes, partition.log().start_offset());
-                }
                 if history.is_astray(partition) {
                     history.follow(node, *at, partition.log(), 0);
                     let (allowed, start) = (self.allowed.entry(*at).or_default(), partition.log().start_offset());
@@ -410,15 +407,13 @@ impl Replicas {
     fn allow_last_trim(&mut self, now: Millis, process: &Process, partition: &Partition) {
         let (at, log, replica) = (partition.at(), partition.log(), partition.replica());
         let role @ RoleName::Leader(_) = replica.role() else { return };
-        let Some((history, allowed)) = self.histories.get_mut(&at).zip(self.allowed.get_mut(&at)) else { return };
+        let Some((history, allowed)) = self.histories.get(&at).zip(self.allowed.get_mut(&at)) else { return };
         if !allowed.by_retention {
             return;
         }
         let (from, mut bytes) = (log.start_offset().max(allowed.start_of(role)), log.size_bytes());
-        let holes = process.retention.holes.get(&at).map(Vec::as_slice).unwrap_or_default();
         for segment in log.segments().iter().take_while(|segment| segment.next <= replica.high_watermark()) {
             bytes = bytes.saturating_sub(segment.bytes);
-            history.note_compacted_away(holes, segment.next);
             let is_due = has_expired(now, process, at, history, from..segment.next)
                 || keeps_retention_bytes(process, partition, history, (log.end_offset(), bytes));
             if is_due {
@@ -671,11 +666,11 @@ fn keeps_retention_bytes(
     uncommitted.is_some_and(|tail| bytes.saturating_sub(tail) >= limit)
 }
 
-/// Whether all batches at these offsets are older than `retention.ms`.
+/// Whether all batches that a log had at these offsets are older than `retention.ms`.
 fn has_expired(now: Millis, process: &Process, at: TopicPartition, history: &History, offsets: Range<u64>) -> bool {
     let limit = process.image().topic_config(at.topic).retention_ms.filter(|ms| *ms <= DURATION_MAX_MS);
     let time = process.setup.clock.latest_for_retention(now);
-    let newest = history.newest_in(offsets);
+    let newest = history.newest_in(offsets, process.retention.holes(at));
     limit.zip(newest).is_some_and(|(ms, newest)| newest <= time.saturating_sub_unsigned(ms))
 }
 

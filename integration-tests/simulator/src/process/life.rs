@@ -4,14 +4,13 @@ use super::Process;
 use crate::buggify::Point;
 use crate::laws::{Law, Laws};
 use crate::outbox::Out;
-use crate::plan::DURATION_MAX_MS;
 use crate::sometimes::Sometimes;
 use crate::told::Told;
 use crate::wire::Wish;
 use broker_engine::limits::HOUSEKEEPING_MS;
 use broker_engine::metadata::feed::{Change, FeedFault, FeedReader};
 use broker_membership::lifecycle::state::{Effect, ImageSummary, Input as LifeInput};
-use broker_replica::{Lease, Now, RoleName};
+use broker_replica::{Lease, Now};
 use log::registry::Event;
 use protocol::ids::{BrokerEpoch, Millis, TopicPartition};
 use protocol::metadata::brokers::BrokerView;
@@ -197,16 +196,6 @@ impl Process {
     pub(super) fn housekeeping_at(&self) -> Millis {
         let sooner = if self.is(Point::FrequentHousekeeping) { HOUSEKEEPING_MS * 9 / 10 } else { 0 };
         self.core.housekeeping_at().saturating_sub(sooner)
-    }
-
-    /// Notes what compaction has removed from the logs in which records can expire now.
-    pub(super) fn note_holes(&mut self, laws: &Laws) {
-        let image = self.core.image();
-        let expires =
-            |at: TopicPartition| image.topic_config(at.topic).retention_ms.is_some_and(|ms| ms <= DURATION_MAX_MS);
-        let led = self.core.partitions().filter(|it| matches!(it.replica().role(), RoleName::Leader(_)));
-        let compacted = led.filter(|it| laws.is_compacted(it.at()) && expires(it.at()));
-        self.retention.begins(compacted.map(|it| (it.at(), it.log())));
     }
 
     /// Housekeeping of the shard, and what other threads of a broker do meanwhile.
