@@ -120,13 +120,13 @@ impl DamagedLog {
         Orphan::detach(data, self.at, &self.path)
     }
 
-    /// Moves it to its final place. If a power failure undoes that, it is judged again.
-    pub(crate) fn settle(&self, data: &DataDir, is_reported: bool) -> Result<(), LogError> {
-        let (at, strays) = (self.at, data.strays_dir());
+    /// Moves it to its final place. With a `kind`, health reports it. If a power failure undoes that, it is judged again.
+    pub(crate) fn settle(&self, data: &DataDir, kind: Option<&str>) -> Result<(), LogError> {
+        let (at, strays, is_reported) = (self.at, data.strays_dir(), kind.is_some());
         let dir = if is_reported { acknowledged_dir(data) } else { strays.clone() };
-        let to = dir.join(match is_reported {
-            true => free_name(data, &dir, at, &self.offsets, DAMAGED)?,
-            false => data.free_stray_name(at.topic.0, at.partition, "")?,
+        let to = dir.join(match kind {
+            Some(kind) => free_name(data, &dir, at, &self.offsets, kind)?,
+            None => data.free_stray_name(at.topic.0, at.partition, "")?,
         });
         data.storage().rename(&self.path, &to).map_err(LogError::room("rename", &self.path, 0))?;
         for path in [dir, strays] {

@@ -9,7 +9,7 @@ use protocol::ids::{LeaderEpoch, TopicPartition};
 use std::path::{Path, PathBuf};
 
 use super::former::{self, Agreement, rename_dir, sync_dir};
-use super::set_aside::{self, MOVED, acknowledged_dir};
+use super::set_aside::{self, acknowledged_dir};
 
 const WAITING: &str = ".former";
 
@@ -46,10 +46,11 @@ impl Orphan {
         Ok(Self::of(&to))
     }
 
-    /// Moves it to its final place. If a power failure undoes that, it is judged again.
-    pub(crate) fn settle(&self, data: &DataDir, is_reported: bool) -> Result<(), LogError> {
-        let (aside, kind) = if is_reported { (acknowledged_dir(data), MOVED) } else { (data.strays_dir(), "") };
-        let to = rename_dir(data, self.at, &self.path, &aside, &self.agreement.offsets, kind)?;
+    /// Moves it to its final place. With a `kind`, health reports it. If a power failure undoes that, it is judged again.
+    pub(crate) fn settle(&self, data: &DataDir, kind: Option<&str>) -> Result<(), LogError> {
+        let is_reported = kind.is_some();
+        let aside = if is_reported { acknowledged_dir(data) } else { data.strays_dir() };
+        let to = rename_dir(data, self.at, &self.path, &aside, &self.agreement.offsets, kind.unwrap_or_default())?;
         sync_dir(data, &aside)?;
         sync_dir(data, &data.strays_dir())?;
         let verdict = if is_reported { "may lack" } else { "does not need" };

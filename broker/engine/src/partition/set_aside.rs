@@ -24,9 +24,11 @@ const DAY_MS: i64 = 86_400_000;
 const DAY_PREFIX: &str = "day-";
 /// End the names of logs that are still to be [compared](super::moved_logs).
 pub(crate) const MOVED: &str = ".moved";
-pub(super) const DAMAGED: &str = ".damaged";
+pub(crate) const DAMAGED: &str = ".damaged";
 /// Ends the name of an [unconfirmed](super::unconfirmed) log that was moved away. It has the label [`Label::Uncompared`].
 pub(crate) const INCOMPARABLE: &str = ".uncompared.partition";
+/// The same for one that is damaged.
+pub(crate) const DAMAGED_INCOMPARABLE: &str = ".damaged.uncompared.partition";
 /// Ends the name of a log whose topic was purged before it was compared.
 pub(crate) const PURGED: &str = ".purged";
 /// Ends the name of a [last write](super::last_writes).

@@ -117,7 +117,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         let (mut waiting_logs, mut waiting_orphans) = (Vec::new(), Vec::new());
         for log in logs {
-            let has_missed_resync = self.has_missed_resync(&log);
+            let (has_missed_resync, kind) = (self.has_missed_resync(&log), self.kind_of_damaged(log.at));
             let verdict = match has_missed_resync {
                 true => Some(true),
                 false => self.is_missed(log.at, log.epoch, |agreed| log.age(&self.data, agreed)),
@@ -126,14 +126,16 @@ impl<Io: CoreIo> ShardCore<Io> {
                 Some(is_reported) => match log.detach_former(&self.data) {
                     Ok(orphan) => {
                         match orphan {
-                            Some(orphan) if has_missed_resync => orphan.settle(&self.data, true)?,
+                            Some(orphan) if has_missed_resync => {
+                                orphan.settle(&self.data, Some(self.kind_of_moved(orphan.at)))?;
+                            }
                             other => orphans.extend(other),
                         }
-                        log.settle(&self.data, is_reported)?;
+                        log.settle(&self.data, is_reported.then_some(kind))?;
                     }
                     Err(error @ (LogError::Read { .. } | LogError::Damaged(_))) if error.shortage().is_none() => {
                         tracing::warn!(partition = %log.at, %error, "a damaged log is reported, since its old log is unreadable");
-                        log.settle(&self.data, true)?;
+                        log.settle(&self.data, Some(kind))?;
                     }
                     Err(error) => return Err(error),
                 },
@@ -143,7 +145,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
         for orphan in orphans {
             match self.is_orphan_missed(&orphan) {
-                Some(is_reported) => orphan.settle(&self.data, is_reported)?,
+                Some(is_reported) => orphan.settle(&self.data, is_reported.then(|| self.kind_of_moved(orphan.at)))?,
                 None => waiting_orphans.push(orphan),
             }
             self.io.progressed();

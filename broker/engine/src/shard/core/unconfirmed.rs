@@ -21,11 +21,20 @@ impl<Io: CoreIo> ShardCore<Io> {
         Ok(())
     }
 
-    /// The kind as which a log is reported that the image does not place here. Controllers that have gone back give out the same leader
-    /// epochs again, so no comparison with their leader may end the report of an unconfirmed log.
+    /// Controllers that have gone back give out the same leader epochs again, so no comparison with their leader may end the report of an
+    /// unconfirmed log.
+    fn is_incomparable(&self, at: TopicPartition) -> bool {
+        self.unconfirmed.contains(&at) && self.image.topics.partition(at).is_some()
+    }
+
+    /// The kind as which a sound log is reported when it leaves.
     pub(super) fn kind_of_moved(&self, at: TopicPartition) -> &'static str {
-        let is_incomparable = self.unconfirmed.contains(&at) && self.image.topics.partition(at).is_some();
-        if is_incomparable { set_aside::INCOMPARABLE } else { set_aside::MOVED }
+        if self.is_incomparable(at) { set_aside::INCOMPARABLE } else { set_aside::MOVED }
+    }
+
+    /// The kind as which a damaged log is reported.
+    pub(super) fn kind_of_damaged(&self, at: TopicPartition) -> &'static str {
+        if self.is_incomparable(at) { set_aside::DAMAGED_INCOMPARABLE } else { set_aside::DAMAGED }
     }
 
     /// Part of housekeeping, after the damaged logs have been judged.

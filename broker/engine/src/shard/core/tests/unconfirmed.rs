@@ -2,9 +2,9 @@
 
 use super::recoveries::{find, noticed, reported};
 use super::*;
-use crate::partition::moved_logs;
 use crate::partition::notices::Kind;
 use crate::partition::unconfirmed::{list, mark};
+use crate::partition::{damaged_logs, moved_logs};
 use protocol::metadata::features::Feature;
 use protocol::metadata::record::TopicPurged;
 
@@ -56,6 +56,18 @@ fn a_log_whose_move_may_be_lost_is_reported_and_no_leader_can_end_that() {
     assert_eq!(noticed(&core).pop().map(|(kind, _)| kind), Some(Kind::Uncompared));
     assert!(moved_logs::list(&core.data).expect("lists").is_empty());
     assert!(list(&core.data).expect("lists").is_empty(), "the mark has gone with the log");
+}
+
+#[test]
+fn no_leader_can_end_the_report_of_a_damaged_log_whose_move_may_be_lost() {
+    let (mut core, moved) = (core(&MemStorage::new()), at(10, 1));
+    write(&core, moved);
+    damaged_logs::set_aside(&core.data, moved).expect("a sound disk");
+    mark(&core.data, &image(), ME).expect("room");
+    take(&mut core, image());
+    core.run_housekeeping(NOW);
+    assert_eq!(noticed(&core).pop().map(|(kind, _)| kind), Some(Kind::Uncompared));
+    assert!(moved_logs::list(&core.data).expect("lists").is_empty());
 }
 
 #[test]
