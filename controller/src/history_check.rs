@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId};
 use protocol::limits::TENURES_KEPT;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -80,6 +81,27 @@ impl AppliedReport {
             None if !self.has_other_tenure(feed) => None,
             _ => Some(format!("broker {broker} has applied another batch {applied} than the controllers have")),
         }
+    }
+}
+
+/// The last report of each broker that has asked to shut down. It stands in for a copy of the metadata, which no broker has when it is
+/// upgraded from release 0.3. Forgetting it only makes that broker keep more logs.
+#[derive(Debug, Default)]
+pub(crate) struct Shutdowns(Mutex<BTreeMap<BrokerId, AppliedReport>>);
+
+impl Shutdowns {
+    /// Keeps only the reports of brokers that the image has, which bounds the size.
+    pub(crate) fn note(&self, feed: &Feed, report: AppliedReport) {
+        let (image, mut reports) = (feed.image(), self.0.lock());
+        reports.insert(report.broker, report);
+        reports.retain(|broker, _| image.brokers.get(*broker).is_some());
+    }
+
+    /// Whether the history here has all that the process with this epoch had applied when it shut down.
+    pub(crate) fn confirms(&self, feed: &Feed, broker: BrokerId, epoch: BrokerEpoch) -> bool {
+        let last = self.0.lock().get(&broker).copied().filter(|last| last.epoch == Some(epoch));
+        // Release 0.1 reports no hash, but halts if the controllers send it another history.
+        last.is_some_and(|last| last.confirms(feed) || (last.chain_hash == 0 && last.applied <= feed.image().batch_no))
     }
 }
 
@@ -195,6 +217,23 @@ mod tests {
         assert_eq!(returning(20, 1).contradiction(&feed), None);
         assert_eq!(returning(20, 1).check_comparable(&feed).map_err(|error| error.code), Err(ErrorCode::FeedDiverged));
         assert_eq!(returning(21, 2).check_comparable(&feed), Ok(()));
+    }
+
+    #[test]
+    fn a_shutdown_confirms_the_history_only_for_that_process_and_if_its_last_batch_is_here() {
+        let (feed, mut image) = (Feed::default(), applied(&MetadataImage::default(), &FactGen::history(7, 400)).0);
+        let (broker, epoch) = image.brokers.iter().map(|it| (it.id, it.epoch)).next().expect("it has brokers");
+        (image.batch_no, image.chain_hash) = (BatchNo(50), 150);
+        feed.replace(image, &[]);
+        let shutdowns = Shutdowns::default();
+        assert!(!shutdowns.confirms(&feed, broker, epoch));
+        let after = |batch, chain_hash| {
+            shutdowns.note(&feed, AppliedReport { broker, epoch: Some(epoch), chain_hash, ..returning(batch, 0) });
+            shutdowns.confirms(&feed, broker, epoch)
+        };
+        assert!(!after(51, 151) && !after(50, 7) && !after(51, 0));
+        assert!(after(50, 0) && after(50, 150));
+        assert!(!shutdowns.confirms(&feed, broker, BrokerEpoch(epoch.0 + 1)), "a later process has crashed");
     }
 
     #[test]

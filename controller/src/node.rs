@@ -134,6 +134,7 @@ impl Controller {
             forecasts: Default::default(),
             health: Health::default(),
             disk_counters: counters,
+            shutdowns: crate::history_check::Shutdowns::default(),
             balancer: crate::balancer::Balancer::default(),
             reception: IncomingSnapshot::default(),
             consent: Consent::default(),

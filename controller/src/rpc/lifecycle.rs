@@ -86,6 +86,8 @@ impl Lifecycle for LifecycleService {
         }
         report.check_comparable(&self.0.feed)?;
         let history_confirmed = report.confirms(&self.0.feed);
+        let shutdown_confirmed =
+            previous_epoch.is_some_and(|epoch| self.0.shutdowns.confirms(&self.0.feed, broker, epoch));
         if self.0.disk_counters.expose(&mut command, counter) {
             tracing::warn!(%broker, "the broker runs on an old copy of its disk: none of its replicas counts as complete");
         }
@@ -96,6 +98,7 @@ impl Lifecycle for LifecycleService {
                 proof_admissible: registered.proof_admissible,
                 max_inter_dc_rtt_ms: self.0.timers.rtt_ms,
                 history_confirmed,
+                shutdown_confirmed,
             })),
             other => Err(other.unexpected().into()),
         }
@@ -219,6 +222,9 @@ impl Heartbeats {
             let chain_hash = request.applied_chain_hash;
             let report = AppliedReport { broker, epoch, applied, chain_hash, tenure_id: None, previous_epoch: None };
             self.context.decider.check_history(report);
+            if heartbeat.wants_shutdown {
+                self.context.shutdowns.note(&self.context.feed, report);
+            }
         }
         self.answer(request.seq, heartbeat);
         Ok(())

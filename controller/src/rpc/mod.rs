@@ -54,6 +54,7 @@ pub(crate) struct Context {
     pub(crate) forecasts: forecasts::Forecasts,
     pub(crate) health: Health,
     pub(crate) disk_counters: Arc<crate::disk_counters::DiskCounters>,
+    pub(crate) shutdowns: crate::history_check::Shutdowns,
     pub(crate) balancer: crate::balancer::Balancer,
     pub(crate) reception: IncomingSnapshot,
     /// The recovery of lost controllers that this node has consented to.

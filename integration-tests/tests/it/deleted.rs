@@ -1,8 +1,10 @@
 //! Deleted topics can be restored, and purged ones leave no files.
 
 use crate::program;
+use crate::recovery::await_copies;
 use deploy::dev::layout::{NodeName, Role};
 use integration_tests::kit::{Options, TestCluster, eventually};
+use protocol::metadata::broker_copy::FILE_NAME;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -104,4 +106,43 @@ fn a_broker_that_was_stopped_during_a_purge_deletes_the_files_when_it_returns() 
     cluster.await_output("cluster health", "healthy", |health| health.starts_with("healthy"));
     assert_eq!(left(away), Vec::<PathBuf>::new());
     assert_eq!(cluster.consume("invoices"), (0..1_000).collect());
+}
+
+#[test]
+fn a_purge_spares_only_the_logs_of_a_broker_whose_history_the_controllers_could_not_confirm() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    cluster.run("topic create orders --partitions 1 --replicas 3");
+    cluster.produce("orders", 0..1_000);
+    cluster.await_in_sync(3);
+    await_copies(&cluster, "orders");
+    let deleted = cluster.json("topic delete orders --yes");
+    let id = deleted["deleted"][0]["topic_id"].as_str().expect("the command names the id");
+
+    let [with_copy, shut_down, unconfirmed] = [1, 2, 3].map(NodeName::broker);
+    // As at the first start after an upgrade.
+    let start_without_copy = |broker: NodeName| {
+        fs::remove_file(cluster.data_dir(broker).join(FILE_NAME)).expect("the test's own file");
+        cluster.start_nodes(&[broker]);
+    };
+    cluster.stop(shut_down);
+    start_without_copy(shut_down);
+    cluster.kill(with_copy);
+    cluster.start_nodes(&[with_copy]);
+    cluster.kill(unconfirmed);
+    start_without_copy(unconfirmed);
+    let found = |broker: NodeName, folder: &str| traces(&cluster.data_dir(broker).join(folder), id);
+    assert_eq!([with_copy, shut_down, unconfirmed].map(|broker| found(broker, "unconfirmed").len()), [0, 0, 1]);
+
+    // The next process has a copy that the controllers confirm.
+    cluster.stop(unconfirmed);
+    cluster.start_nodes(&[unconfirmed]);
+    cluster.run_soon("config set delete.grace.ms=100 --yes");
+    cluster.await_text("cluster health", "has set acknowledged records aside");
+    assert_eq!(found(unconfirmed, "strays/acknowledged").len(), 1);
+    for broker in [with_copy, shut_down] {
+        eventually(&format!("{broker} has nothing of the topic"), || {
+            let left = ["partitions", "removed", "strays"].map(|folder| found(broker, folder)).concat();
+            if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+        });
+    }
 }

@@ -20,7 +20,7 @@ fn recover(cluster: &TestCluster, controller: NodeName) -> Output {
 }
 
 /// Waits until every broker has this topic in its copy of the metadata, which trails the broker.
-fn await_copies(cluster: &TestCluster, topic: &str) {
+pub(crate) fn await_copies(cluster: &TestCluster, topic: &str) {
     for broker in cluster.of_role(Role::Broker) {
         eventually("the topic is in the copy on disk", || {
             let bytes = std::fs::read(cluster.data_dir(broker).join(FILE_NAME)).map_err(|error| error.to_string())?;

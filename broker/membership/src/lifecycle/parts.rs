@@ -74,10 +74,15 @@ impl Registrant {
         self.stored.filter(|stored| stored.incarnation == current.incarnation).unwrap_or(current)
     }
 
-    /// Whether nothing proves that the controllers know all that has happened to the logs on disk. `is_confirmed` is their verdict on
-    /// [`Self::known_history`]. What a new incarnation may have lost is in its `image`.
+    /// Whether the controllers have what an earlier process had applied. Without a copy, [`Self::known_history`] is only their own image.
+    pub(super) fn is_confirmed_by(&self, answer: &wire::RegisterResponse) -> bool {
+        answer.shutdown_confirmed || (answer.history_confirmed && self.stored.is_some())
+    }
+
+    /// Whether nothing proves that the controllers know all that has happened to the logs on disk. What a new incarnation may have lost is
+    /// in its `image`.
     pub(super) fn lacks_proof(&self, image: &MetadataImage, is_confirmed: bool) -> bool {
-        self.stored.is_none_or(|stored| stored.incarnation == image.cluster.incarnation && !is_confirmed)
+        !is_confirmed && self.stored.is_none_or(|stored| stored.incarnation == image.cluster.incarnation)
     }
 }
 

@@ -230,16 +230,23 @@ mod tests {
     }
 
     #[test]
-    fn only_a_confirmed_copy_or_a_recovery_spares_a_broker_its_doubt() {
+    fn only_a_confirmed_copy_or_shutdown_or_a_recovery_spares_a_broker_its_doubt() {
         let of = |incarnation| {
             let mut image = MetadataImage::default();
             image.cluster.incarnation = incarnation;
             image
         };
         let (with, without) = (registrant(BrokerId(1), Some(HistoryPoint::of(&of(1)))), registrant(BrokerId(1), None));
-        assert!(with.lacks_proof(&of(1), false) && !with.lacks_proof(&of(1), true));
-        assert!(!with.lacks_proof(&of(2), false));
-        assert!(without.lacks_proof(&of(1), true), "the controllers have only confirmed their own image");
+        let nothing = wire::RegisterResponse::default();
+        let history = wire::RegisterResponse { history_confirmed: true, ..Default::default() };
+        let shutdown = wire::RegisterResponse { shutdown_confirmed: true, ..Default::default() };
+        let doubts = |who: &Registrant, incarnation: u64, answer: &wire::RegisterResponse| {
+            who.lacks_proof(&of(incarnation), who.is_confirmed_by(answer))
+        };
+        assert!(doubts(&with, 1, &nothing) && !doubts(&with, 1, &history));
+        assert!(!doubts(&with, 2, &nothing));
+        assert!(doubts(&without, 1, &history), "the controllers have only confirmed their own image");
+        assert!(!doubts(&without, 1, &shutdown));
     }
 
     #[test]

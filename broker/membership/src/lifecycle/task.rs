@@ -38,7 +38,7 @@ pub struct LifecycleTask {
     claimed: BrokerEpoch,
     /// Whether the controller will accept a restart proof for the claimed epoch.
     proof_admissible: bool,
-    /// Whether the controller has found the metadata on disk in its history.
+    /// Whether the controllers have what an earlier process had applied.
     history_confirmed: bool,
     ended: Option<bool>,
 }
@@ -130,7 +130,7 @@ impl LifecycleTask {
                 tracing::info!(epoch, previous = claimed.0, admissible, "registered");
                 self.claimed = claimed;
                 self.proof_admissible = response.proof_admissible;
-                self.history_confirmed = response.history_confirmed;
+                self.history_confirmed = self.parts.registrant.is_confirmed_by(&response);
                 let epoch = BrokerEpoch(response.broker_epoch);
                 self.step(Input::Registered { epoch, rtt_ms: response.max_inter_dc_rtt_ms });
             }
