@@ -38,6 +38,14 @@ impl AppliedReport {
         self.chain_hash != 0 && feed.hash_after(self.applied).1 == Some(self.chain_hash)
     }
 
+    /// Like [`Self::confirms`], but a batch whose hash is forgotten counts if the same tenure has written it. Only controllers that were
+    /// set back together with their memory write a batch twice in one tenure.
+    pub(crate) fn is_in_history(&self, feed: &Feed) -> bool {
+        let (at, hash) = feed.hash_after(self.applied);
+        let has_same_tenure = self.tenure_id.is_some() && self.tenure_id == feed.image().backup.tenure_of(self.applied);
+        self.confirms(feed) || (hash.is_none() && self.applied <= at && has_same_tenure)
+    }
+
     /// How the report contradicts the history here, if it does.
     pub(crate) fn contradiction(&self, feed: &Feed) -> Option<String> {
         self.missing_batch(feed).or_else(|| self.missing_registration(feed))
@@ -209,6 +217,16 @@ mod tests {
         assert!(is_lost(21, 9), "they were formatted again");
         assert!(is_lost(11, 0) && is_lost(10, 9), "only one of the two histories was upgraded by then");
         assert_eq!(returning(10, 0).check_comparable(&feed), Ok(()));
+    }
+
+    #[test]
+    fn controllers_that_have_caught_up_by_a_snapshot_confirm_a_copy_by_its_tenure() {
+        let feed = with_tenures(1..=3);
+        let is_confirmed = |applied, tenure_id| returning(applied, tenure_id).is_in_history(&feed);
+        assert!(is_confirmed(20, 1) && is_confirmed(900, 3));
+        assert!(!is_confirmed(21, 1) && !is_confirmed(1_000_001, 3));
+        assert!(!is_confirmed(1_000_000, 3), "that hash is known, and differs");
+        assert!(!is_confirmed(10, 0), "there were no tenures yet");
     }
 
     #[test]

@@ -85,7 +85,7 @@ impl Lifecycle for LifecycleService {
             return Err(ApiError::new(ErrorCode::StaleBrokerView, text).into());
         }
         report.check_comparable(&self.0.feed)?;
-        let history_confirmed = report.confirms(&self.0.feed);
+        let history_confirmed = report.is_in_history(&self.0.feed);
         let shutdown_confirmed =
             previous_epoch.is_some_and(|epoch| self.0.shutdowns.confirms(&self.0.feed, broker, epoch));
         if self.0.disk_counters.expose(&mut command, counter) {
