@@ -45,6 +45,9 @@ enum Corrections {
     Any,
 }
 
+/// A batch's verified header, its bytes, and the damage that was corrected in them.
+type CheckedBatch<'a> = (Header, Cow<'a, [u8]>, Option<Damage>);
+
 /// A segment that is open for reading.
 pub(super) struct Opened {
     pub(super) index: Arc<SegmentIndex>,
@@ -68,12 +71,7 @@ impl Opened {
 
     /// Returns a whole batch and its verified header. `held` is what has already been read from `position` on, which may be less
     /// or more than the batch. One changed byte is corrected in memory, and returned as damage.
-    fn checked_batch<'a>(
-        &self,
-        position: u64,
-        header: &Header,
-        held: &'a [u8],
-    ) -> Result<(Header, Cow<'a, [u8]>, Option<Damage>), Damage> {
+    fn checked_batch<'a>(&self, position: u64, header: &Header, held: &'a [u8]) -> Result<CheckedBatch<'a>, Damage> {
         let mut bytes = match held.get(..header.total_len()) {
             Some(whole) => Cow::Borrowed(whole),
             None => Cow::Owned(self.read(position, header.total_len())?),
