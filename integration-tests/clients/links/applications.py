@@ -34,6 +34,7 @@ CLIENTS = ["java", "librdkafka", "franz-go"]
 GROUPS = ["group", "new-group"]
 ROLES = ["producer", *GROUPS, "pipeline"]
 PARTITIONS = 4
+JAVA_CLASSES = {"java": "Numbers", "streams": "StreamsPipeline", "global-table": "GlobalTable"}
 HERE = Path(__file__).parent
 
 
@@ -44,7 +45,7 @@ def program(options: argparse.Namespace, client: str) -> list[str]:
         return [f"{options.clients}/franz-go"]
     # Quick to start, since the clusters need the cores.
     java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Dlog4j2.level={'debug' if options.debug else 'warn'}"]
-    return [*java, "-cp", f"{options.clients}/classes:{options.clients}/kafka/*", "Numbers" if client == "java" else "StreamsPipeline"]
+    return [*java, "-cp", f"{options.clients}/classes:{options.clients}/kafka/*", JAVA_CLASSES[client]]
 
 
 class Application:

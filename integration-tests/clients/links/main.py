@@ -8,6 +8,7 @@ import sys
 import abort
 import benchmark
 import failover
+import former_owner
 import from_kafka
 import little_memory
 import many_groups
@@ -24,6 +25,7 @@ EVENTS: dict[str, Event] = {
     "many-groups": many_groups.run,
     "abort": abort.run,
     "streams-state": streams_state.run,
+    "former-owner": former_owner.run,
     "scale": scale.run,
     "rewinds": scale.rewinds,
     "from-kafka": from_kafka.run,
