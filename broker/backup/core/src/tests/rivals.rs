@@ -96,7 +96,8 @@ fn a_cluster_whose_logs_lack_records_keeps_the_cut_that_has_them() {
 fn an_archivist_without_a_lease_does_not_take_its_successor_for_a_rival() {
     let mut world = World::new(1, SMALL);
     let mut replaced = world.appoint();
-    world.appoint();
+    let mut successor = world.appoint();
+    world.round(&mut successor);
     world.run_until(&mut replaced, INTERVAL_MS, |_| false);
     assert!(world.halted(&replaced).contains("another cluster"));
     world.now.has_lease = false;
