@@ -93,11 +93,14 @@ impl Starts {
         let mut from = before.start;
         for role in [before.role, shown.role] {
             if let RoleName::Leader(epoch) | RoleName::Follower(_, epoch) = role {
+                from = from.max(self.by_leader.get(&epoch).copied().unwrap_or(0));
+            }
+        }
+        // Only now, or a leader's trim would excuse itself.
+        for role in [before.role, shown.role] {
+            if let RoleName::Leader(epoch) = role {
                 let by_leader = self.by_leader.entry(epoch).or_default();
-                from = from.max(*by_leader);
-                if role == RoleName::Leader(epoch) {
-                    *by_leader = shown.start.max(*by_leader);
-                }
+                *by_leader = shown.start.max(*by_leader);
             }
         }
         (before, from)
