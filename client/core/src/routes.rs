@@ -431,8 +431,8 @@ impl Routes {
         self.owners_elsewhere().any(|(_, has_group)| has_group != Some(false))
     }
 
-    /// Whether the group's requests must not go to this node for now. Under release 0.3 a lost owner would hold them back for ever, so
-    /// the new one's brokers may be asked.
+    /// Whether the group's requests must wait instead of going to this node. Under release 0.3 a lost owner would hold them back for
+    /// ever, so the new one's brokers may be asked.
     pub(crate) fn holds_back_group(&self, address: &Endpoint) -> bool {
         let is_new_owner = self.clusters[self.main].links.is_empty() && self.is_outside(self.main, address);
         self.may_group_be_at_former_owner() && !is_new_owner
