@@ -31,6 +31,7 @@ use crate::outgoing::Answer;
 use crate::produce::{self, Producing, Received};
 use crate::redirect::{Redirect, is_turned_away, meets_draining};
 use crate::service::{Asked, Service};
+use crate::sessions::FetchSession;
 use crate::stale_coordinator::{Cure, Lookups};
 use crate::stranded::Stranded;
 use crate::table::{self, Row, versions};
@@ -125,7 +126,7 @@ impl Client {
     }
 
     /// The response that sends the client to the owner of a link, if it is to go there.
-    async fn redirected(&self, row: &Row, frame: &Bytes) -> Result<Option<Vec<Bytes>>, Closed> {
+    async fn redirected(&self, row: &Row, frame: &Bytes, session: &FetchSession) -> Result<Option<Vec<Bytes>>, Closed> {
         let mut group_lookup = Use::Lookup;
         if row.key == FindCoordinatorRequest::KEY && self.stranded.is_librdkafka() {
             let (image, caller) = (self.service.context.images.load(), self.enter(row)?);
@@ -141,7 +142,7 @@ impl Client {
             return Ok(None);
         }
         let is_java = self.stranded.is_java();
-        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame, group_lookup, is_java)).await
+        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame, session, group_lookup, is_java)).await
     }
 
     /// Answers a login.
@@ -251,7 +252,7 @@ impl Requests for Client {
         let budget = &self.service.context.fetch_budget;
         let row = table::row(key).filter(|row| row.versions.contains(&version));
         if let Some(row) = row
-            && let Some(pieces) = self.redirected(row, &frame.bytes).await?
+            && let Some(pieces) = self.redirected(row, &frame.bytes, remembered.session()).await?
         {
             self.peer.answered();
             return Ok(Answer::within(budget, pieces, None).await?);

@@ -51,6 +51,10 @@ pub(crate) struct FetchState {
 }
 
 impl FetchState {
+    pub(crate) const fn session(&self) -> &FetchSession {
+        &self.session
+    }
+
     /// Waits while a request that repeats the last one has nothing new to be told. True: its time is up, and its response is empty.
     /// Otherwise the request is left with the rest of its time.
     async fn rest(&mut self, context: &Context, asked: &Asked, request: &mut FetchRequest) -> bool {

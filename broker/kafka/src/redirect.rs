@@ -29,6 +29,7 @@ use crate::handlers::group_offsets::refuse_fetch;
 use crate::handlers::groups::{GROUP_KEY, KEYS_SINCE, TRANSACTION_KEY};
 use crate::limits::REDIRECTED_CLOSE_MS;
 use crate::service::Service;
+use crate::sessions::{FetchSession, TopicKey};
 use crate::table;
 use broker_links::steering::{Course, Use};
 use broker_requests::Caller;
@@ -82,6 +83,7 @@ impl Redirect {
         service: &Service,
         caller: Caller,
         frame: &Bytes,
+        session: &FetchSession,
         group_lookup: Use,
         is_java: bool,
     ) -> Result<Option<Vec<Bytes>>, Closed> {
@@ -101,7 +103,7 @@ impl Redirect {
         if key == ListOffsetsRequest::KEY {
             return self.list_offsets(service, caller, frame).await;
         }
-        if let Some((header, using, subject)) = subject(key, frame)? {
+        if let Some((header, using, subject)) = subject(key, frame, session)? {
             let caller = Caller { client_id: header.client_id, ..caller };
             if let Some(link) = link_of(service, &caller, &subject) {
                 let restores = |link: &Link| state::reads_only_state(link, client_id(&caller));
@@ -261,7 +263,7 @@ fn client_id(caller: &Caller) -> &str {
 }
 
 /// What a request names, if it is of a kind that links affect.
-fn subject(key: i16, frame: &Bytes) -> Result<Option<(RequestHeader, Use, Subject)>, Closed> {
+fn subject(key: i16, frame: &Bytes, session: &FetchSession) -> Result<Option<(RequestHeader, Use, Subject)>, Closed> {
     macro_rules! by_key {
         ($($request:ident, $using:ident, $subject:expr;)*) => {
             match key {
@@ -274,9 +276,12 @@ fn subject(key: i16, frame: &Bytes) -> Result<Option<(RequestHeader, Use, Subjec
             }
         };
     }
-    use Subject::{Group, Topics, TransactionalId};
+    use Subject::{Group, TransactionalId};
+    if key == FetchRequest::KEY {
+        let (header, request) = table::read::<FetchRequest>(frame.clone())?;
+        return Ok(Some((header, Use::Read, fetched(request, session))));
+    }
     by_key! {
-        FetchRequest, Read, |fetch| Topics(fetch.topics.into_iter().map(|one| (one.topic, one.topic_id)).collect());
         JoinGroupRequest, Write, |request| Group(request.group_id);
         SyncGroupRequest, Write, |request| Group(request.group_id);
         HeartbeatRequest, Write, |request| Group(request.group_id);
@@ -287,6 +292,16 @@ fn subject(key: i16, frame: &Bytes) -> Result<Option<(RequestHeader, Use, Subjec
         AddOffsetsToTxnRequest, Write, |request| TransactionalId(request.transactional_id);
         EndTxnRequest, Write, |request| TransactionalId(request.transactional_id);
     }
+}
+
+/// Within a session, a fetch names only the partitions that have changed. At a former owner that gets no more records, that is none.
+fn fetched(request: FetchRequest, session: &FetchSession) -> Subject {
+    let named = request.topics.into_iter().map(|one| (one.topic, one.topic_id));
+    let remembered = session.topics().map(|topic| match topic {
+        TopicKey::Name(name) => (name.to_string(), Uuid::nil()),
+        TopicKey::Id(id) => (String::new(), *id),
+    });
+    Subject::Topics(named.chain(remembered).collect())
 }
 
 /// The first link that the subject belongs to and that this broker may not simply serve. A caller who lacks the permission

@@ -8,6 +8,8 @@
 use kafka::error::KafkaError;
 use kafka::messages::{FetchPartition, FetchRequest, FetchResponsePartitionData, FetchTopic, ForgottenTopic};
 use std::collections::BTreeMap;
+use std::iter::successors;
+use std::ops::Bound;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -109,6 +111,17 @@ impl FetchSession {
     /// Its number, or 0 if there is none.
     pub(crate) fn id(&self) -> i32 {
         self.0.as_ref().map_or(0, |session| session.id)
+    }
+
+    /// Its topics, each once. The work does not grow with the number of their partitions.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicKey> {
+        self.0.iter().flat_map(|Session { partitions, .. }| {
+            let first = partitions.keys().next().map(|(topic, _)| topic);
+            successors(first, |topic: &&TopicKey| {
+                let later = (Bound::Excluded((TopicKey::clone(topic), i32::MAX)), Bound::Unbounded);
+                partitions.range(later).next().map(|((topic, _), _)| topic)
+            })
+        })
     }
 
     /// Memory that it takes, roughly.
@@ -238,6 +251,18 @@ mod tests {
         assert_eq!(begin(&mut session, changed), Ok((false, vec![2, 3])));
         assert_eq!(begin(&mut session, request(ID, -1, &[5])), Ok((true, vec![5])), "the client ends the session");
         assert_eq!((session.id(), session.bytes()), (0, 0));
+    }
+
+    #[test]
+    fn a_session_knows_its_topics_although_a_request_names_none() {
+        let mut session = FetchSession::default();
+        assert_eq!(session.topics().count(), 0);
+        let mut first = request(0, 0, &[0, 1, i32::MAX]);
+        first.topics.push(FetchTopic { topic: "u".to_owned(), ..first.topics[0].clone() });
+        assert!(begin(&mut session, first).is_ok());
+        assert!(begin(&mut session, FetchRequest { session_id: ID, session_epoch: 1, ..Default::default() }).is_ok());
+        let topics: Vec<_> = session.topics().cloned().collect();
+        assert_eq!(topics, [TopicKey::Name("t".into()), TopicKey::Name("u".into())]);
     }
 
     #[test]
