@@ -97,7 +97,7 @@ step_links() {
   if is_late "one run of each event of a link"; then runs=1; fi
   if_possible kafka "applications across switches of a link: the clients cannot be installed here" \
     "$CLIENTS/links/run" --runs "$runs" --outcomes-only --program "$SEAWALL" \
-    switchover failover follow many-groups abort streams-state
+    switchover failover follow many-groups abort streams-state former-owner
 }
 
 # `backup_cases CASE...`: runs these cases of backup and restore against MinIO.
