@@ -141,8 +141,8 @@ impl Client {
         if !is_in_doubt || row.method.permission == Permission::Open {
             return Ok(None);
         }
-        let is_java = self.stranded.is_java();
-        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame, session, group_lookup, is_java)).await
+        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame, session, group_lookup, &self.stranded))
+            .await
     }
 
     /// Answers a login.
