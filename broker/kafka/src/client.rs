@@ -101,9 +101,10 @@ impl Client {
         let reconnect = [EndTxnRequest::KEY, OffsetCommitRequest::KEY, TxnOffsetCommitRequest::KEY]
             .contains(&row.key)
             .then(|| self.reconnect.clone());
-        let is_known_to_retry = self.stranded.is_librdkafka();
-        let connection = self.caller.connection.map(|id| ConnectionId { is_known_to_retry, ..id });
-        let caller = Caller { session, method: row.method, reconnect, connection, ..self.caller.clone() };
+        let is_librdkafka = self.stranded.is_librdkafka();
+        let connection = self.caller.connection.map(|id| ConnectionId { is_known_to_retry: is_librdkafka, ..id });
+        let caller =
+            Caller { session, method: row.method, reconnect, connection, is_librdkafka, ..self.caller.clone() };
         caller.check_session(&self.service.context.images.load())?;
         Ok(caller)
     }
@@ -141,8 +142,8 @@ impl Client {
         if !is_in_doubt || row.method.permission == Permission::Open {
             return Ok(None);
         }
-        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame, session, group_lookup, &self.stranded))
-            .await
+        let is_java = self.stranded.is_java();
+        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame, session, group_lookup, is_java)).await
     }
 
     /// Answers a login.

@@ -30,7 +30,6 @@ use crate::handlers::groups::{GROUP_KEY, KEYS_SINCE, TRANSACTION_KEY};
 use crate::limits::REDIRECTED_CLOSE_MS;
 use crate::service::Service;
 use crate::sessions::{FetchSession, TopicKey};
-use crate::stranded::Stranded;
 use crate::table;
 use broker_links::steering::{Course, Use};
 use broker_requests::Caller;
@@ -78,7 +77,7 @@ impl Redirect {
     }
 
     /// Holds any other request if need be, and returns its response if that is not the usual one. `group_lookup`: what
-    /// asking for a group's coordinator counts as. `software`: knows which library the client has named.
+    /// asking for a group's coordinator counts as. `is_java`: the client has named its software as Kafka's own.
     pub(crate) async fn answer(
         &self,
         service: &Service,
@@ -86,7 +85,7 @@ impl Redirect {
         frame: &Bytes,
         session: &FetchSession,
         group_lookup: Use,
-        software: &Stranded,
+        is_java: bool,
     ) -> Result<Option<Vec<Bytes>>, Closed> {
         let (key, ..) = RequestHeader::read_fixed(frame)?;
         if key == MetadataRequest::KEY {
@@ -99,7 +98,7 @@ impl Redirect {
             return self.commit(service, caller, frame).await;
         }
         if key == OffsetFetchRequest::KEY {
-            return self.fetch_offsets(service, caller, frame, software).await;
+            return self.fetch_offsets(service, caller, frame, is_java).await;
         }
         if key == ListOffsetsRequest::KEY {
             return self.list_offsets(service, caller, frame).await;
@@ -131,7 +130,7 @@ impl Redirect {
         service: &Service,
         caller: Caller,
         frame: &Bytes,
-        software: &Stranded,
+        is_java: bool,
     ) -> Result<Option<Vec<Bytes>>, Closed> {
         let (header, request) = table::read::<OffsetFetchRequest>(frame.clone())?;
         let caller = Caller { client_id: header.client_id, ..caller };
@@ -141,14 +140,12 @@ impl Redirect {
             _ => return Ok(None),
         };
         let Some(link) = link_of(service, &caller, &Subject::Group(group)) else { return Ok(None) };
-        let resumes = state::resumes_group(&request, header.version, client_id(&caller), software.is_java());
+        let resumes = state::resumes_group(&request, header.version, client_id(&caller), is_java);
         let using = if resumes { Use::Resume } else { Use::Read };
         if self.steer(service, link, &caller, using).await == Course::Here {
             return Ok(None);
         }
-        // Under any isolation level, librdkafka asks again only if it is refused as a request for stable offsets is.
-        let require_stable = request.require_stable || software.is_librdkafka();
-        let response = refuse_fetch(OffsetFetchRequest { require_stable, ..request });
+        let response = refuse_fetch(&caller, request);
         Ok(Some(frame::response::<OffsetFetchRequest>(header.version, header.correlation_id, &response)))
     }
 

@@ -35,6 +35,8 @@ pub struct Caller {
     pub address: Option<SocketAddr>,
     /// Whether the connection has TLS. Only Kafka's listener says so.
     pub is_encrypted: bool,
+    /// Whether the client has named its software as librdkafka, or as a library that is built on it.
+    pub is_librdkafka: bool,
     /// Only Kafka's listener names it.
     pub connection: Option<ConnectionId>,
     /// Ends that connection between two requests. Only EndTxn and commits of offsets have it, because each clone takes a lock.
@@ -94,6 +96,7 @@ impl Caller {
             client_id: None,
             address: None,
             is_encrypted: false,
+            is_librdkafka: false,
             connection: None,
             reconnect: None,
             sequence: 0,

@@ -1,5 +1,6 @@
 """Kills a member of a consumer group of four, then a broker, then the group's coordinator, while records are written all the time. Fails if
-a record is missed, if one is read again after it was committed, or if something takes longer than it may."""
+a record is missed, if one is read again after it was committed, or if something takes longer than it may. Then it moves the
+coordinator of consumers that use assign(), which have to start at the committed offset all the same."""
 
 import argparse
 import json
@@ -8,10 +9,11 @@ import subprocess
 import sys
 import threading
 import time
+from functools import partial
 
-from confluent_kafka import Producer
-from testkit.checks import wait_for
-from testkit.cluster import PARTITIONS
+from confluent_kafka import Consumer, Producer, TopicPartition
+from testkit.checks import expect, wait_for
+from testkit.cluster import PARTITIONS, coordinating_partition
 from testkit.report import scratch
 from testkit.seawall import Dev, crash
 
@@ -246,7 +248,37 @@ def run(cluster, protocols, outcomes_only):
         are_kept = table(protocol, [(fault, fault.measure(writer, read_at)) for fault in faults[protocol]])
         print(f"{len(writer.acknowledged)} records: {missed(members)} missed, {repeated} read again after they were committed")
         passed &= (are_kept or outcomes_only) and missed(members) == 0 and repeated == 0
+    assign_after_move(cluster, topic)
     return passed
+
+
+def assign_after_move(cluster, topic):
+    """Consumers outside of a group send no heartbeats, so they first ask the former coordinator for their offsets."""
+    group = "assigned"
+    options = {"group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+
+    def connected(isolation):
+        consumer = Consumer(cluster.client | options | {"isolation.level": isolation})
+        consumer.commit(offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
+        return consumer
+
+    def coordinator():
+        leaders = cluster.leaders(OFFSETS)
+        return leaders[coordinating_partition(group, len(leaders))]
+
+    def first_record(consumer):
+        message = consumer.poll(0.1)
+        return [message.offset()] if message is not None and message.error() is None else None
+
+    consumers = {isolation: connected(isolation) for isolation in ("read_uncommitted", "read_committed")}
+    former = coordinator()
+    cluster.command(f"broker demote {former}")
+    cluster.wait("the coordinator has moved", lambda: coordinator() not in (former, -1))
+    for isolation, consumer in consumers.items():
+        consumer.assign([TopicPartition(topic, 0)])
+        found = wait_for(f"a record arrives under {isolation}", PATIENCE, partial(first_record, consumer), 0)
+        expect(f"the first offset under {isolation}", found, [1])
+        consumer.close()
 
 
 def main():

@@ -21,6 +21,8 @@ const TOPIC_IDS_SINCE: i16 = 10;
 const SEVERAL_GROUPS_SINCE: i16 = 8;
 /// Stands for "no offset".
 const NO_OFFSET: i64 = -1;
+/// What librdkafka takes to mean "start at the committed offset": its `RD_KAFKA_OFFSET_STORED`.
+const STORED_OFFSET: i64 = -1000;
 
 /// Resolves a topic by name or id, depending on the version. Unauthorized callers do not learn whether it exists.
 fn find<'a>(
@@ -134,30 +136,49 @@ pub(crate) async fn fetch_committed(
     if asked.version >= SEVERAL_GROUPS_SINCE {
         // Tools ask for all groups of a coordinator at once, and each answer may wait for an append.
         let groups = each(groups, |group| fetch_group(service, asked, group, require_stable, is_current)).await;
-        return OffsetFetchResponse { groups, ..Default::default() };
+        return prevent_reset(&asked.caller, OffsetFetchResponse { groups, ..Default::default() });
     }
     let topics = among_groups(topics);
     let group = OffsetFetchRequestGroup { group_id, topics: topics.clone(), ..Default::default() };
     let mut answer = fetch_group(service, asked, group, require_stable, is_current).await;
     if let Some(error) = KafkaError::from_code(answer.error_code).filter(|error| *error != KafkaError::None) {
         // Some clients look for the error only in the partitions.
-        answer.topics = without_any_offsets(topics, in_partitions(error, require_stable));
+        answer.topics =
+            without_any_offsets(topics, in_partitions(error, knows_unstable(&asked.caller, require_stable)));
     }
     let topics = answer.topics.into_iter().map(alone).collect();
-    OffsetFetchResponse { topics, error_code: answer.error_code, ..Default::default() }
+    prevent_reset(&asked.caller, OffsetFetchResponse { topics, error_code: answer.error_code, ..Default::default() })
 }
 
 /// The response that makes a client look up the coordinator of its group again, in the formats of all versions.
-pub(crate) fn refuse_fetch(request: OffsetFetchRequest) -> OffsetFetchResponse {
+pub(crate) fn refuse_fetch(caller: &Caller, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let (error, OffsetFetchRequest { topics, groups, require_stable, .. }) = (KafkaError::NotCoordinator, request);
-    let groups = groups.into_iter().map(|group| unanswered(group.group_id, group.topics, error, require_stable));
-    let topics = without_any_offsets(among_groups(topics), in_partitions(error, require_stable)).into_iter().map(alone);
-    OffsetFetchResponse {
-        groups: groups.collect(),
-        topics: topics.collect(),
-        error_code: error.code(),
-        ..Default::default()
+    let knows_unstable = knows_unstable(caller, require_stable);
+    let groups = groups.into_iter().map(|group| unanswered(group.group_id, group.topics, error, knows_unstable));
+    let topics = without_any_offsets(among_groups(topics), in_partitions(error, knows_unstable)).into_iter().map(alone);
+    let (groups, topics) = (groups.collect(), topics.collect());
+    prevent_reset(caller, OffsetFetchResponse { groups, topics, error_code: error.code(), ..Default::default() })
+}
+
+/// If its assignment has changed during the request, librdkafka starts a partition with an unstable offset at whatever
+/// offset the response gives. "No offset" would make it apply `auto.offset.reset`, and skip or repeat records.
+fn prevent_reset(caller: &Caller, mut response: OffsetFetchResponse) -> OffsetFetchResponse {
+    if !caller.is_librdkafka {
+        return response;
     }
+    let amend = |error_code: i16, offset: &mut i64| {
+        if error_code == KafkaError::UnstableOffsetCommit.code() {
+            *offset = STORED_OFFSET;
+        }
+    };
+    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        amend(partition.error_code, &mut partition.committed_offset);
+    }
+    let topics = response.groups.iter_mut().flat_map(|group| &mut group.topics);
+    for partition in topics.flat_map(|topic| &mut topic.partitions) {
+        amend(partition.error_code, &mut partition.committed_offset);
+    }
+    response
 }
 
 /// Converts topics to the format of the versions that have several groups.
@@ -202,12 +223,17 @@ fn without_any_offsets(
     topics.into_iter().flatten().map(|topic| without_offsets(topic, error)).collect()
 }
 
+/// Whether a client asks again after `UNSTABLE_OFFSET_COMMIT`. librdkafka does under either isolation level.
+fn knows_unstable(caller: &Caller, require_stable: bool) -> bool {
+    require_stable || caller.is_librdkafka
+}
+
 /// The error code for the partitions of a group that has this error. librdkafka looks up the coordinator again after a
 /// group-level error, but resends the request only if a partition has an unstable offset; otherwise it never consumes
-/// these partitions. Clients that ask for stable offsets know that code, and the others expect the group's error here
-/// too.
-fn in_partitions(error: KafkaError, require_stable: bool) -> KafkaError {
-    if require_stable && is_retriable(error) { KafkaError::UnstableOffsetCommit } else { error }
+/// these partitions (<https://github.com/confluentinc/librdkafka/issues/5586>). Clients that may not know that code
+/// expect the group's error here too.
+fn in_partitions(error: KafkaError, knows_unstable: bool) -> KafkaError {
+    if knows_unstable && is_retriable(error) { KafkaError::UnstableOffsetCommit } else { error }
 }
 
 /// The answer about a group whose coordinator did not answer.
@@ -215,9 +241,9 @@ fn unanswered(
     group_id: String,
     topics: Option<Vec<OffsetFetchRequestTopics>>,
     error: KafkaError,
-    require_stable: bool,
+    knows_unstable: bool,
 ) -> OffsetFetchResponseGroup {
-    let unstable = Some(in_partitions(error, require_stable)).filter(|code| *code != error);
+    let unstable = Some(in_partitions(error, knows_unstable)).filter(|code| *code != error);
     let topics = unstable.map(|code| without_any_offsets(topics, code)).unwrap_or_default();
     OffsetFetchResponseGroup { group_id, topics, error_code: error.code() }
 }
@@ -229,11 +255,12 @@ async fn fetch_group(
     require_stable: bool,
     is_current: bool,
 ) -> OffsetFetchResponseGroup {
+    let knows_unstable = knows_unstable(&asked.caller, require_stable);
     if !is_current
         && group.topics.is_none()
         && let Err(error) = missing_offsets::expect_whole_list(&service.groups, &asked.caller, &group.group_id).await
     {
-        return unanswered(group.group_id, None, service.coordinator_error(error), require_stable);
+        return unanswered(group.group_id, None, service.coordinator_error(error), knows_unstable);
     }
     let image = service.context.images.load();
     let refused =
@@ -244,8 +271,12 @@ async fn fetch_group(
     let asks = group_access::ask(groups, caller, asked.version, &group_id, question, !require_stable);
     match answer!(asks, FetchOffsets) {
         Ok(mut answer) => {
+            // After a failover, the coordinator itself refuses a group whose offsets may be outdated.
+            if let Some(error) = KafkaError::from_code(answer.error_code).filter(|error| is_retriable(*error)) {
+                return unanswered(group_id, wanted, error, knows_unstable);
+            }
             if let Err(error) = missing_offsets::confirm(&answer.topics, &image, service.admin.newest_image()).await {
-                return unanswered(group_id, wanted, error, require_stable);
+                return unanswered(group_id, wanted, error, knows_unstable);
             }
             if asked.version >= TOPIC_IDS_SINCE {
                 answer.topics.iter_mut().for_each(|topic| topic.topic_id = id_of(&image, &topic.name, topic.topic_id));
@@ -255,7 +286,7 @@ async fn fetch_group(
             answer.topics.extend(refused);
             answer
         }
-        Err(error) => unanswered(group_id, wanted, service.coordinator_error(error), require_stable),
+        Err(error) => unanswered(group_id, wanted, service.coordinator_error(error), knows_unstable),
     }
 }
 
@@ -352,6 +383,34 @@ mod tests {
         }
         let refused = KafkaError::UnknownMemberId;
         assert_eq!(in_partitions(refused, true), refused, "it must not ask again");
+    }
+
+    #[test]
+    fn librdkafka_asks_again_and_keeps_its_position_under_either_isolation_level() {
+        let refused = |is_librdkafka, require_stable| {
+            let topics = Some(vec![OffsetFetchRequestTopic { name: "t10".into(), partition_indexes: vec![0] }]);
+            let groups = vec![OffsetFetchRequestGroup { topics: among_groups(topics.clone()), ..Default::default() }];
+            let request = OffsetFetchRequest { topics, groups, require_stable, ..Default::default() };
+            let response = refuse_fetch(&Caller { is_librdkafka, ..Caller::client() }, request);
+            let old = &response.topics[0].partitions[0];
+            let new = response.groups[0].topics.first().map(|topic| &topic.partitions[0]);
+            ((old.error_code, old.committed_offset), new.map(|new| (new.error_code, new.committed_offset)))
+        };
+        let unstable = KafkaError::UnstableOffsetCommit.code();
+        for require_stable in [false, true] {
+            assert_eq!(refused(true, require_stable), ((unstable, STORED_OFFSET), Some((unstable, STORED_OFFSET))));
+        }
+        assert_eq!(refused(false, true), ((unstable, NO_OFFSET), Some((unstable, NO_OFFSET))));
+        assert_eq!(refused(false, false), ((KafkaError::NotCoordinator.code(), NO_OFFSET), None));
+    }
+
+    #[test]
+    fn librdkafka_still_learns_that_nothing_is_committed() {
+        let topic = OffsetFetchRequestTopics { partition_indexes: vec![0], ..Default::default() };
+        let topics = vec![alone(without_offsets(topic, KafkaError::None))];
+        let caller = Caller { is_librdkafka: true, ..Caller::client() };
+        let response = prevent_reset(&caller, OffsetFetchResponse { topics, ..Default::default() });
+        assert_eq!(response.topics[0].partitions[0].committed_offset, NO_OFFSET);
     }
 
     #[test]
