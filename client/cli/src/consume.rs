@@ -10,8 +10,9 @@ use client_core::Error;
 use client_core::config::{ConsumerConfig, OffsetReset};
 use client_core::consumer::{Consumer, ConsumerRecord, Offsets, Start};
 use client_core::limits::AUTO_COMMIT_INTERVAL_MS;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::BTreeMap;
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, ErrorKind, Stdout, Write};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -25,6 +26,7 @@ const HELP: &str = "\
 With --group, several commands share the partitions. Each begins where the group has stopped; --from says where a new group
 begins, earliest or latest. What was printed is committed. With -X group.instance.id=NAME a command gets the same partitions
 again if it is back within the session timeout (45 s by default).
+A record counts as printed once a pipe has taken it, even if it is never read, so use --count instead of `| head` with --group.
 With -o json each record is a JSON object on one line; binary keys and values are in key_base64 and value_base64.";
 
 const EXAMPLES: &str = "\
@@ -112,9 +114,11 @@ pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
     let no_signals = |error| Failure::new(Exit::Other, format!("cannot listen to signals: {error}"));
     let mut terminated = signal(SignalKind::terminate()).map_err(no_signals)?;
     let outcome = tokio::select! {
-        outcome = print_records(&mut consumer, topic, format.as_ref(), stop) => outcome,
+        // Ctrl-C also ends the reader of a pipe, which must not prevent the last commit.
+        biased;
         _ = tokio::signal::ctrl_c() => Ok(()),
         _ = terminated.recv() => Ok(()),
+        outcome = print_records(&mut consumer, topic, format.as_ref(), stop) => outcome,
     };
     let committed = match &arguments.group {
         Some(_) if outcome.is_ok() => consumer.commit().await,
@@ -189,7 +193,7 @@ async fn print_records(
     let mut check_at = Instant::now() + END_CHECK_INTERVAL;
     loop {
         if stop.commits.is_some_and(|due| due <= Instant::now()) {
-            out.flush()?;
+            flush_to_reader(&mut out)?;
             if let Err(error) = consumer.commit().await {
                 errln!("warning: the group may read some records again: {error}");
             }
@@ -198,7 +202,7 @@ async fn print_records(
         let next = match consumer.try_recv() {
             Some(next) => next,
             None => {
-                out.flush()?;
+                flush_to_reader(&mut out)?;
                 // An end can be reached without a record at it: a marker may be there, or records were deleted.
                 if stop.reached(|p| consumer.position(topic, p)) {
                     break;
@@ -234,6 +238,18 @@ async fn print_records(
         }
     }
     out.flush()?;
+    Ok(())
+}
+
+/// Flushes, and fails if the reader is gone even when there was nothing to write. Otherwise a member with no new records would keep
+/// its partitions, and commit what `head` has left in the pipe.
+fn flush_to_reader(out: &mut BufWriter<Stdout>) -> std::io::Result<()> {
+    out.flush()?;
+    let mut stdout = [PollFd::new(out.get_ref(), PollFlags::OUT)];
+    rustix::io::retry_on_intr(|| poll(&mut stdout, Some(&Timespec::default())))?;
+    if stdout[0].revents().intersects(PollFlags::ERR | PollFlags::HUP) {
+        return Err(ErrorKind::BrokenPipe.into());
+    }
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use crate::program;
 use deploy::dev::layout::NodeName;
 use integration_tests::kit::{Options, TestCluster, eventually, seawall, stderr};
 use rustix::process::{Pid, Signal, kill_process};
-use std::io::PipeWriter;
+use std::io::{PipeWriter, Read};
 use std::process::Command;
 
 fn closed_pipe() -> PipeWriter {
@@ -52,6 +52,21 @@ fn commands_that_print_records_stop_without_a_reader_and_commit_nothing() {
     let dump = format!("log dump {} -o json", cluster.data_dir(NodeName::broker(1)).display());
     assert_eq!(unread(&cluster, &dump).status().expect("the program runs").code(), Some(0));
     fails_on_a_full_disk(&mut cluster.command(&dump));
+}
+
+#[test]
+fn a_member_whose_reader_leaves_after_the_last_record_stops_and_commits_nothing() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    cluster.run("topic create orders --partitions 1 --replicas 3");
+    cluster.produce("orders", 0..1);
+    let consume = "consume orders --group billing --from earliest --format offset=%o";
+    let mut member = cluster.command(consume).spawn().expect("the program runs");
+    // The record is written in one piece, so no later write tells the command that the pipe is closed.
+    member.stdout.take().expect("it is a pipe").read_exact(&mut [0]).expect("the record is printed");
+    eventually("it ends", || member.try_wait().expect("our own process").ok_or_else(|| "it runs".to_owned()));
+    assert_eq!(member.wait().expect("it has ended").code(), Some(0));
+    cluster.produce("orders", 1..2);
+    assert_eq!(cluster.run(&format!("{consume} -n 1")).trim(), "offset=0");
 }
 
 fn fails_on_a_full_disk(command: &mut Command) {
