@@ -52,8 +52,10 @@ impl Stranded {
     pub(crate) fn observe(&self, frame: &Bytes, now: impl FnOnce() -> Millis) {
         let Some(key) = frame.first_chunk::<2>().map(|key| i16::from_be_bytes(*key)) else { return };
         if key == ApiVersionsRequest::KEY {
-            let name = software_name(frame).unwrap_or_default();
-            let is_librdkafka = name.contains("rdkafka") || name.starts_with("confluent-kafka");
+            let (name, version) = software(frame).unwrap_or_default();
+            // A wrapper such as Karafka gives its own name, and that of the library only in the version.
+            let is_librdkafka =
+                name.contains("rdkafka") || name.starts_with("confluent-kafka") || version.contains("rdkafka");
             self.is_librdkafka.store(is_librdkafka, Relaxed);
             self.is_java.store(name == "apache-kafka-java", Relaxed);
             if is_librdkafka {
@@ -124,10 +126,11 @@ fn due(sign: Millis, fenced: Millis, begins_wait: bool) -> Millis {
     }
 }
 
-/// How a client names its software in an ApiVersions request. None if the request cannot be read.
-fn software_name(frame: &Bytes) -> Option<String> {
+/// The name and version of the client's software in an ApiVersions request. None if the request cannot be read.
+fn software(frame: &Bytes) -> Option<(String, String)> {
     let (_, mut body) = RequestHeader::read::<ApiVersionsRequest>(frame.clone()).ok()?;
-    Some(<ApiVersionsRequest as Field>::read(&mut body).ok()?.client_software_name)
+    let request = <ApiVersionsRequest as Field>::read(&mut body).ok()?;
+    Some((request.client_software_name, request.client_software_version))
 }
 
 #[cfg(test)]
@@ -153,6 +156,21 @@ mod tests {
     /// How long after this time the connection is closed, if its client sends nothing more.
     fn closed_after(connection: &Stranded, at: Millis) -> Option<Millis> {
         (0..600).map(|checks| checks * STRANDED_CHECK_MS).find(|ms| connection.check(at + ms))
+    }
+
+    #[test]
+    fn librdkafka_is_recognised_under_the_name_of_a_wrapper() {
+        for (name, version, expected) in [
+            ("librdkafka", "2.8.0", true),
+            ("karafka", "v2.5.0-rdkafka-ruby-v0.20.0-librdkafka-v2.8.0", true),
+            ("kgo", "1.22.0", false),
+        ] {
+            let mut request = ApiVersionsRequest { client_software_name: name.to_owned(), ..Default::default() };
+            version.clone_into(&mut request.client_software_version);
+            let connection = Stranded::default();
+            send(&connection, request, 1);
+            assert_eq!(connection.is_librdkafka(), expected, "{name}");
+        }
     }
 
     #[test]
