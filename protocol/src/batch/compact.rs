@@ -115,7 +115,7 @@ fn rewrite(batch: &[u8], header: Header, kept: &[bool], limits: &Limits) -> Resu
     let usual = Some(old_codec.compress_written(write)?).filter(|body| Header::LEN + body.len() <= limit);
     let (codec, body) = match usual {
         Some(body) => (old_codec, body),
-        None => old_codec.compress_tightly(write)?,
+        None => old_codec.compress_tightly(limit.saturating_sub(Header::LEN), write)?,
     };
     let header = Header { attributes: Attributes((header.attributes.0 & !CODEC) | u16::from(codec.code())), ..header };
     let size = Header::LEN + body.len();

@@ -1,10 +1,13 @@
 //! Compression of a batch's records. Memory grows with decompressed output, never by a size that the data announce.
 
-use std::io::{Read, Write};
+use std::io::{BufWriter, Read, Write};
 
 use bytes::{Buf, Bytes};
+use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 
-use super::limits::{ZSTD_LEVEL, ZSTD_TIGHT_LEVEL, ZSTD_WINDOW_BYTES_MAX, ZSTD_WINDOW_LOG_MAX};
+use super::limits::{
+    SNAPPY_TIGHT_BUFFER_BYTES, ZSTD_LEVEL, ZSTD_TIGHT_LEVEL, ZSTD_WINDOW_BYTES_MAX, ZSTD_WINDOW_LOG_MAX,
+};
 use super::{BatchError, lz4, snappy};
 
 /// How the records of a batch are compressed, in order of the codes.
@@ -17,7 +20,7 @@ pub enum Compression {
     Gzip,
     /// Snappy blocks in the frame of snappy-java.
     Snappy,
-    /// An lz4 frame with independent 64 KiB blocks, as Kafka's clients expect.
+    /// An lz4 frame with independent blocks, as Kafka's clients expect.
     Lz4,
     /// A zstd frame.
     Zstd,
@@ -74,17 +77,10 @@ impl Compression {
                 out.finish().map_err(|e| self.failed(e))
             }
             Compression::Snappy => {
-                let mut out = snappy::Encoder::new();
+                let mut out = snappy::Encoder::new(snappy::BLOCK_BYTES);
                 write(&mut out).map(|()| out.packed)
             }
-            Compression::Lz4 => {
-                let info = lz4_flex::frame::FrameInfo::new()
-                    .block_size(lz4_flex::frame::BlockSize::Max64KB)
-                    .block_mode(lz4_flex::frame::BlockMode::Independent);
-                let mut out = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
-                write(&mut out)?;
-                out.finish().map_err(|e| self.failed(e))
-            }
+            Compression::Lz4 => lz4_frame(BlockSize::Max64KB, write),
             Compression::Zstd => {
                 let mut out = zstd::stream::Encoder::new(Vec::new(), ZSTD_LEVEL).map_err(|e| self.failed(e))?;
                 write(&mut out)?;
@@ -94,22 +90,35 @@ impl Compression {
     }
 
     /// Like [`Self::compress_written`], but slow and tight. Returns the codec too: zstd stays, and all others become gzip, which every
-    /// client can read.
+    /// client can read. If that takes more than `room` bytes, lz4 and snappy stay as well and get larger blocks, because they find
+    /// repetitions up to 64 KiB apart, and gzip only up to 32 KiB. The result can still exceed `room`.
     pub(super) fn compress_tightly(
         self,
-        write: impl FnOnce(&mut dyn Write) -> Result<(), BatchError>,
+        room: usize,
+        write: impl Fn(&mut dyn Write) -> Result<(), BatchError>,
     ) -> Result<(Self, Vec<u8>), BatchError> {
         let failed = |error: std::io::Error| self.failed(error);
-        if self != Compression::Zstd {
-            let mut out = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
+        if self == Compression::Zstd {
+            let mut out = zstd::stream::Encoder::new(Vec::new(), ZSTD_TIGHT_LEVEL).map_err(failed)?;
+            out.long_distance_matching(true).map_err(failed)?;
+            out.window_log(ZSTD_WINDOW_BYTES_MAX.ilog2()).map_err(failed)?;
             write(&mut out)?;
-            return Ok((Compression::Gzip, out.finish().map_err(failed)?));
+            return Ok((self, out.finish().map_err(failed)?));
         }
-        let mut out = zstd::stream::Encoder::new(Vec::new(), ZSTD_TIGHT_LEVEL).map_err(failed)?;
-        out.long_distance_matching(true).map_err(failed)?;
-        out.window_log(ZSTD_WINDOW_BYTES_MAX.ilog2()).map_err(failed)?;
+        let mut out = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
         write(&mut out)?;
-        Ok((self, out.finish().map_err(failed)?))
+        let gzip = out.finish().map_err(failed)?;
+        if gzip.len() <= room || matches!(self, Compression::None | Compression::Gzip) {
+            return Ok((Compression::Gzip, gzip));
+        }
+        drop(gzip);
+        if self == Compression::Lz4 {
+            // The largest that Kafka's clients read.
+            return Ok((self, lz4_frame(BlockSize::Max4MB, write)?));
+        }
+        let mut out = BufWriter::with_capacity(SNAPPY_TIGHT_BUFFER_BYTES, snappy::Encoder::new(snappy::WINDOW_BYTES));
+        write(&mut out)?;
+        Ok((self, out.into_inner().map_err(|error| self.failed(error))?.packed))
     }
 
     /// As [`Self::decoder`], but refuses what Kafka's clients cannot read. A block of more than `most` bytes that has to be decompressed at
@@ -139,4 +148,15 @@ impl Compression {
             Compression::Zstd => self.zstd(packed, ZSTD_WINDOW_LOG_MAX)?,
         }))
     }
+}
+
+/// Compresses whatever `write` writes into an lz4 frame with independent blocks of this size.
+fn lz4_frame(
+    block_size: BlockSize,
+    write: impl FnOnce(&mut dyn Write) -> Result<(), BatchError>,
+) -> Result<Vec<u8>, BatchError> {
+    let info = FrameInfo::new().block_size(block_size).block_mode(BlockMode::Independent);
+    let mut out = FrameEncoder::with_frame_info(info, Vec::new());
+    write(&mut out)?;
+    out.finish().map_err(|error| Compression::Lz4.failed(error))
 }

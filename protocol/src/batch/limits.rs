@@ -25,6 +25,10 @@ pub const ZSTD_LEVEL: i32 = 3;
 /// zstd level for a compacted batch that is otherwise too large. Higher ones are several times slower.
 pub const ZSTD_TIGHT_LEVEL: i32 = 15;
 
+/// Bytes that are collected before they are cut into snappy blocks, for a compacted batch that is otherwise too large. Only the last of
+/// these 64 blocks can be short.
+pub const SNAPPY_TIGHT_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+
 /// Longest key that compaction holds as a whole, bytes. It hashes the rest of a longer one while that is decompressed.
 pub const WHOLE_KEY_BYTES_MAX: usize = 64 * 1024;
 

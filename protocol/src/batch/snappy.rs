@@ -9,7 +9,9 @@ const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// The version, and the lowest version that can read it.
 const VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 /// Uncompressed size of a block, as by default in snappy-java.
-const BLOCK_BYTES: usize = 32 << 10;
+pub(super) const BLOCK_BYTES: usize = 32 << 10;
+/// The library finds repetitions only within this many bytes, so larger blocks gain nothing.
+pub(super) const WINDOW_BYTES: usize = 64 << 10;
 /// Upper bound of the compression ratio: at best, an element of 3 bytes expands to 64.
 const GROWTH_MAX: usize = 32;
 
@@ -17,17 +19,19 @@ const GROWTH_MAX: usize = 32;
 pub(super) struct Encoder {
     pub(super) packed: Vec<u8>,
     raw: snap::raw::Encoder,
+    /// Largest uncompressed block.
+    block_bytes: usize,
 }
 
 impl Encoder {
-    pub(super) fn new() -> Self {
-        Self { packed: [MAGIC, VERSIONS].concat(), raw: snap::raw::Encoder::new() }
+    pub(super) fn new(block_bytes: usize) -> Self {
+        Self { packed: [MAGIC, VERSIONS].concat(), raw: snap::raw::Encoder::new(), block_bytes }
     }
 }
 
 impl io::Write for Encoder {
     fn write(&mut self, plain: &[u8]) -> io::Result<usize> {
-        let taken = plain.len().min(BLOCK_BYTES);
+        let taken = plain.len().min(self.block_bytes);
         let block = self.raw.compress_vec(&plain[..taken]).map_err(io::Error::other)?;
         self.packed.extend_from_slice(&u32::try_from(block.len()).map_err(io::Error::other)?.to_be_bytes());
         self.packed.extend_from_slice(&block);

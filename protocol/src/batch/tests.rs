@@ -710,3 +710,39 @@ fn a_batch_that_would_outgrow_its_limit_is_compressed_more_tightly_or_does_witho
     }
     assert_eq!(compacted(Compression::None, 1, -1), Compacted::Whole);
 }
+
+/// 40 KiB that hardly compress. The recurring word keeps lz4 and snappy from skipping ahead, as they do in pure noise.
+fn noisy_value() -> Vec<u8> {
+    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
+    let word = |index: u32| {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        if index % 4 == 3 { *b"seawall!" } else { state.to_le_bytes() }
+    };
+    (0..5 * 1024).flat_map(word).collect()
+}
+
+#[test]
+fn records_that_repeat_beyond_the_window_of_gzip_still_fit_as_lz4_or_snappy() {
+    let value = noisy_value();
+    for (codec, percent) in [(Compression::Lz4, 25), (Compression::Snappy, 68)] {
+        let mut builder = BatchBuilder::new(codec);
+        (0..17u8).for_each(|key| builder.push(0, Some(&[key]), Some(&value), &[]).expect("small"));
+        let batch = builder.build().expect("not empty");
+        let within = |bytes| compact(&batch, &Limits::with_max_batch_bytes(bytes), None, |record| record.offset > 0);
+        let limit = 16 * value.len() * percent / 100;
+        let part = match within(limit) {
+            Ok(Compacted::Part(part)) => Bytes::from(part),
+            other => panic!("{codec:?}: {other:?}"),
+        };
+        assert!(part.len() <= limit);
+        assert_eq!(Header::parse(&part).expect("a batch").attributes.compression(), Ok(codec));
+        let mut strict =
+            codec.strict_decoder(part.slice(Header::LEN..), usize::MAX).expect("a frame").expect("a codec");
+        strict.read_to_end(&mut Vec::new()).expect("Kafka's clients can read it");
+        let read = |batch: &Bytes| records(batch, &Limits::default()).expect("a batch").flatten().collect::<Vec<_>>();
+        assert!(read(&part) == read(&Bytes::copy_from_slice(&batch))[1..], "{codec:?} has changed the records");
+        assert!(matches!(within(value.len() / 2), Err(BatchError::TooLarge { .. })), "{codec:?}");
+    }
+}
