@@ -28,7 +28,7 @@ mod spares;
 pub mod state_file;
 pub mod storage;
 
-pub use compaction::{Compaction, CompactionPlan, CompactionRules, Progress, Switched};
+pub use compaction::{Compaction, CompactionPlan, CompactionRules, Progress, SkipReason, SkippedBatch, Switched};
 pub use engine::Log;
 pub use engine::attempt::Attempts;
 pub use engine::config::{LogConfig, Verify};

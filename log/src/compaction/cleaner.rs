@@ -19,9 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::batch::{self, BatchError, Header, Limits};
 use serde::{Deserialize, Serialize};
 
-use super::CompactionRules;
 use super::offset_map::OffsetMap;
 use super::transactions::{Transactions, is_commit};
+use super::{CompactionRules, SkipReason, SkippedBatch};
 use crate::limits::LATER_HORIZONS_MAX;
 
 /// The result of indexing the keys of one batch.
@@ -109,8 +109,8 @@ pub(super) struct Cleaner {
     markers: Vec<u64>,
     /// Offset after the last tombstone or marker that was removed.
     forgotten: u64,
-    /// Offset of the first batch that could not be read, or not be written again.
-    unreadable: Option<u64>,
+    /// The first batch that holds back all tombstones after it, or else the first that keeps only its own.
+    skipped: Option<SkippedBatch>,
     /// Only those that have not passed.
     later_horizons: LaterHorizons,
 }
@@ -136,7 +136,7 @@ impl Cleaner {
             seen: FilterState::default(),
             markers: Vec::new(),
             forgotten: 0,
-            unreadable: None,
+            skipped: None,
             later_horizons,
         }
     }
@@ -246,41 +246,49 @@ impl Cleaner {
             }
             None => false,
         };
-        let compacted = batch::compact(batch, &self.limits, horizon, stays);
+        let compacted = batch::compact(batch, &self.limits, horizon, stays).map_err(SkipReason::from);
         let horizon = horizon.filter(|_| keeps_tombstones);
         match compacted.and_then(|compacted| self.note_later_horizon(header, &compacted, horizon).map(|()| compacted)) {
             Ok(compacted) => {
                 self.forgotten = forgotten;
                 if horizon.is_some() && !header.attributes.has_delete_horizon() && compacted == batch::Compacted::Whole
                 {
-                    // It has no room for a horizon. That keeps only its own tombstones.
-                    self.unreadable.get_or_insert(header.base_offset);
+                    return self.skip(header, SkipReason::NoRoomForHorizon);
                 }
                 compacted.into()
             }
-            // Its records are deleted, so it must not hold anything up.
-            Err(_) if header.next_offset() <= self.start => BatchRetention::Delete,
-            Err(error) => {
-                if !std::mem::replace(&mut self.seen.unknown_keys, true) {
-                    // This matters more than an earlier batch without a horizon.
-                    self.unreadable = Some(header.base_offset);
-                }
-                if matches!(error, BatchError::TooLarge { .. }) {
-                    BatchRetention::Postpone
-                } else {
-                    BatchRetention::Retain
-                }
-            }
+            Err(reason) => self.skip(header, reason),
         }
     }
 
-    /// Notes the horizon of a batch that is left with an earlier one. If too many are noted, the batch counts as too large and has to wait.
+    /// Notes a batch that cannot be finished, and decides what becomes of it.
+    fn skip(&mut self, header: &Header, reason: SkipReason) -> BatchRetention {
+        let skipped = SkippedBatch { first: header.base_offset, last: header.last_offset(), reason };
+        let is_deleted = header.next_offset() <= self.start;
+        if reason == SkipReason::NoRoomForHorizon {
+            if !is_deleted {
+                self.skipped.get_or_insert(skipped);
+            }
+            return BatchRetention::Retain;
+        }
+        if is_deleted {
+            // It must not hold anything up.
+            return BatchRetention::Delete;
+        }
+        if !std::mem::replace(&mut self.seen.unknown_keys, true) {
+            // This matters more than an earlier batch without a horizon.
+            self.skipped = Some(skipped);
+        }
+        if reason == SkipReason::Undecodable { BatchRetention::Retain } else { BatchRetention::Postpone }
+    }
+
+    /// Notes the horizon of a batch that is left with an earlier one. If too many are noted, the batch has to wait.
     fn note_later_horizon(
         &mut self,
         header: &Header,
         compacted: &batch::Compacted,
         horizon: Option<i64>,
-    ) -> Result<(), BatchError> {
+    ) -> Result<(), SkipReason> {
         let horizon = horizon.filter(|to| header.attributes.has_delete_horizon() && *to > self.rules.now_ms);
         let Some(horizon) = horizon else { return Ok(()) };
         let written = match compacted {
@@ -292,7 +300,7 @@ impl Cleaner {
         }
         let noted = &mut self.later_horizons.without_room;
         if noted.len() >= LATER_HORIZONS_MAX && !noted.contains_key(&header.base_offset) {
-            return Err(BatchError::TooLarge { size: header.total_len(), limit: self.limits.max_batch_bytes });
+            return Err(SkipReason::TooManyHorizons);
         }
         noted.insert(header.base_offset, horizon);
         Ok(())
@@ -358,14 +366,20 @@ impl Cleaner {
         self.markers.clear();
     }
 
-    /// Offset of the first batch that could not be read, or not be written again.
-    pub(super) fn unreadable(&self) -> Option<u64> {
-        self.unreadable
+    /// The batch to report, of those that could not be finished.
+    pub(super) fn skipped(&self) -> Option<SkippedBatch> {
+        self.skipped
     }
 
     /// Offsets of the markers removed since the last call.
     pub(super) fn take_markers(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.markers)
+    }
+}
+
+impl From<BatchError> for SkipReason {
+    fn from(error: BatchError) -> SkipReason {
+        if matches!(error, BatchError::TooLarge { .. }) { SkipReason::TooLarge } else { SkipReason::Undecodable }
     }
 }
 

@@ -113,6 +113,29 @@ pub struct Switched {
     pub markers: Vec<u64>,
     /// All tombstones and markers that this compaction has removed so far were below this offset.
     pub forgotten: u64,
-    /// The first batch that this compaction could not read, or not write again. That batch is kept, and so are all tombstones after it.
-    pub unreadable: Option<u64>,
+    /// The first batch so far that holds back all tombstones after it, or else the first that keeps only its own.
+    pub skipped: Option<SkippedBatch>,
+}
+
+/// A batch that a compaction could not finish.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SkippedBatch {
+    /// Its first offset, which can be below the start of the log.
+    pub first: u64,
+    /// Its last offset.
+    pub last: u64,
+    pub reason: SkipReason,
+}
+
+/// Why a compaction could not finish a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SkipReason {
+    /// Its records cannot be decoded. It stays, and so do all tombstones after it.
+    Undecodable,
+    /// Its remaining records exceed the size limit when they are compressed again. It stays, and so do all tombstones after it.
+    TooLarge,
+    /// It was copied and has no room for a later horizon, and the log's state has none either. It stays, and so do all tombstones after it.
+    TooManyHorizons,
+    /// It has no outdated records, but cannot take a horizon. Only its own tombstones stay.
+    NoRoomForHorizon,
 }

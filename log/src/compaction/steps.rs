@@ -10,7 +10,7 @@ use super::cleaner::{Cleaner, FilterState, IndexOutcome};
 use super::output::{Finished, Output, TEMPORARY};
 use super::reader::{Pause, Reader, Source};
 use super::transactions::Transactions;
-use super::{CompactionRules, Progress};
+use super::{CompactionRules, Progress, SkippedBatch};
 use crate::engine::config::LogConfig;
 use crate::engine::shared::SharedLogState;
 use crate::error::LogError;
@@ -96,7 +96,7 @@ pub(crate) struct Ready {
     pub(crate) sources: Vec<Source>,
     pub(crate) markers: Vec<u64>,
     pub(crate) forgotten: u64,
-    pub(crate) unreadable: Option<u64>,
+    pub(crate) skipped: Option<SkippedBatch>,
     /// The open file of the first source segment.
     pub(crate) first_file: Option<Arc<dyn StorageFile>>,
     before: FilterState,
@@ -385,8 +385,8 @@ impl Compaction {
         match output.finish(dates, had_right_times).and_then(|segment| self.store_tombstone_state().map(|()| segment)) {
             Ok(segment) => {
                 let (markers, forgotten) = (self.cleaner.take_markers(), self.cleaner.forgotten());
-                let unreadable = self.cleaner.unreadable();
-                let ready = Ready { segment, sources, markers, forgotten, unreadable, first_file, before };
+                let skipped = self.cleaner.skipped();
+                let ready = Ready { segment, sources, markers, forgotten, skipped, first_file, before };
                 self.phase = Phase::Ready(Box::new(ready));
                 Ok(Progress::Ready)
             }

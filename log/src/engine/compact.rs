@@ -137,7 +137,7 @@ impl Log {
             bytes_after: mark.end - SEGMENT_HEADER_BYTES,
             markers: ready.markers,
             forgotten: ready.forgotten,
-            unreadable: ready.unreadable,
+            skipped: ready.skipped,
         }
     }
 

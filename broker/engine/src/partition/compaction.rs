@@ -141,10 +141,10 @@ impl Partition {
                 let gone = switched.bytes_before.saturating_sub(switched.bytes_after);
                 metrics::counter!(crate::metrics::COMPACTED_BYTES).increment(gone);
                 if let Some(running) = &mut self.compaction.running {
-                    running.has_read_all = switched.unreadable.is_none();
+                    running.has_read_all = switched.skipped.is_none();
                 }
-                if let Some(offset) = switched.unreadable {
-                    self.note_skipped(Some(offset.max(self.log.start_offset())));
+                if switched.skipped.is_some() {
+                    self.note_skipped(switched.skipped);
                     self.keep_flaws(out);
                 }
                 self.step(Input::Compacted { forgotten: switched.forgotten }, now, out);

@@ -4,13 +4,13 @@
 //! Invariant: until the note about lost values is durable, the log keeps the stored basis that shows the loss, and no follower copies the
 //! new edition. So after a restart this replica finds the loss again, or one that still has its own values leads.
 
-use log::LogError;
+use log::{LogError, SkipReason, SkippedBatch};
 use protocol::ids::Millis;
 use serde::{Deserialize, Serialize};
 
 use super::Partition;
 use super::io::PartitionIo;
-use super::notices::{Kind, Notice};
+use super::notices::{Kind, Notice, describe};
 use super::set_aside::Label;
 use crate::limits::LOSS_NOTED_MS;
 
@@ -19,8 +19,8 @@ const PAGE: &str = "flaws";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Flaws {
-    /// The offset and the epoch of the first batch that the last compaction has skipped.
-    skipped: Option<(u64, u32)>,
+    /// The first offset, the last offset and the epoch of the first batch that the last compaction has skipped.
+    skipped: Option<(u64, u64, u32)>,
     /// The last edition that this replica has begun after a loss, its offset, and the day. That is erased when health stops telling of it.
     edition: Option<(u32, u64, Label)>,
 }
@@ -30,6 +30,24 @@ pub(super) struct KnownFlaws {
     current: Flaws,
     /// Those in the page. None until it has been read.
     stored: Option<Flaws>,
+    /// The skipped batch that the last warning was about.
+    logged: Option<SkippedBatch>,
+}
+
+/// The warning about a skipped batch: why, and what stays because of it.
+fn warning(reason: SkipReason) -> &'static str {
+    match reason {
+        SkipReason::Undecodable => "compaction keeps a batch that it cannot decode, and all tombstones after it",
+        SkipReason::TooLarge => {
+            "compaction keeps a batch that would be too large when compressed again, and all tombstones after it"
+        }
+        SkipReason::TooManyHorizons => {
+            "compaction keeps a copied batch until it can store another expiry time, and all tombstones after it"
+        }
+        SkipReason::NoRoomForHorizon => {
+            "compaction keeps the tombstones of a batch that has no room for their expiry time"
+        }
+    }
 }
 
 impl Partition {
@@ -85,14 +103,18 @@ impl Partition {
         self.log.store_basis(self.replica.basis())
     }
 
-    /// A compaction has skipped the batch at this offset, or has read the whole log without skipping one.
-    pub(super) fn note_skipped(&mut self, offset: Option<u64>) {
-        let skipped = offset.and_then(|offset| Some((offset, self.log.epochs().epoch_at(offset)?)));
+    /// A compaction has skipped this batch, or has read the whole log without skipping one.
+    pub(super) fn note_skipped(&mut self, batch: Option<SkippedBatch>) {
+        // It may have been deleted while the compaction ran.
+        let batch = batch.filter(|batch| batch.last >= self.log.start_offset());
+        let skipped = batch.and_then(|batch| Some((batch.first, batch.last, self.log.epochs().epoch_at(batch.last)?)));
         // A page that is read later may name a batch that is no longer skipped, until the next compaction.
         self.load_flaws().ok();
-        if std::mem::replace(&mut self.flaws().current.skipped, skipped) != skipped && skipped.is_some() {
-            let what = "compaction keeps a batch that it cannot read, and all tombstones behind it";
-            tracing::warn!(partition = %self.at, offset, "{what}");
+        self.flaws().current.skipped = skipped;
+        if std::mem::replace(&mut self.flaws().logged, batch) != batch
+            && let Some(SkippedBatch { first, last, reason }) = batch
+        {
+            tracing::warn!(partition = %self.at, first_offset = first, last_offset = last, "{}", warning(reason));
         }
     }
 
@@ -125,19 +147,39 @@ impl Partition {
         }
     }
 
-    /// What health has to say. A skipped batch counts for as long as the log has it.
+    /// What health has to say. A skipped batch counts for as long as the log has any part of it.
     pub(crate) fn compaction_notices(&mut self, wall_ms: i64, now: Millis) -> impl Iterator<Item = Notice> + use<> {
         // If this fails, the next call tries again.
         self.load_flaws().ok();
         self.end_note_if_due(wall_ms, now);
         let Flaws { skipped, edition } = self.flaws().current;
         let (log, at) = (&self.log, self.at);
-        let is_there = |(offset, epoch): &(u64, u32)| {
-            (log.start_offset()..log.end_offset()).contains(offset) && log.epochs().epoch_at(*offset) == Some(*epoch)
+        let is_there = |(_, last, epoch): &(u64, u64, u32)| {
+            (log.start_offset()..log.end_offset()).contains(last) && log.epochs().epoch_at(*last) == Some(*epoch)
         };
-        let skipped = skipped.filter(is_there).map(|(offset, _)| (Kind::BatchSkipped, format!("offset {offset}")));
+        let skipped = skipped.filter(is_there).map(|(first, last, _)| first.max(log.start_offset())..last + 1);
+        let skipped = skipped.map(|offsets| (Kind::BatchSkipped, describe(&offsets)));
         let lost = edition.filter(|(.., day)| *day != Label::None);
         let lost = lost.map(|(_, end, _)| (Kind::ValuesLost, format!("below offset {end}")));
         skipped.into_iter().chain(lost).map(move |(kind, offsets)| Notice { kind, at, offsets })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_warning_names_only_the_cause_and_the_cost_that_apply() {
+        for (reason, cause, keeps_later_tombstones) in [
+            (SkipReason::Undecodable, "cannot decode", true),
+            (SkipReason::TooLarge, "too large", true),
+            (SkipReason::TooManyHorizons, "another expiry time", true),
+            (SkipReason::NoRoomForHorizon, "no room", false),
+        ] {
+            let text = warning(reason);
+            assert!(text.contains(cause), "{text}");
+            assert_eq!(text.contains("all tombstones after it"), keeps_later_tombstones, "{text}");
+        }
     }
 }

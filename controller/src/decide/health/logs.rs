@@ -38,9 +38,9 @@ impl LogNotice {
                 format!("check the disk, and ask the producers; what was left is in {}/*.torn on that broker", self.directory),
             )),
             Reported::BatchSkipped => (Kind::CompactionIncomplete, "cannot compact a batch", (
-                "it cannot be decoded, or would exceed 100 MiB when it is compressed again",
+                "it cannot be decoded, would exceed 100 MiB when it is compressed again, or has no room for the time at which its tombstones expire",
                 "its records can stay readable even if their keys are deleted, and so can all tombstones from there on; compaction may fall behind",
-                "write the keys that you need again, set retention.ms=-1, retention.bytes=-1 and cleanup.policy=compact,delete, and delete the records up to the end of that batch".to_owned(),
+                "write the keys that you need again, set retention.ms=-1, retention.bytes=-1 and cleanup.policy=compact,delete, and run `seawall topic trim` with --before set to that batch's last offset plus 1".to_owned(),
             )),
             Reported::ValuesLost => (Kind::CompactedValuesLost, "has led a compacted log that may lack values", (
                 "it had compacted them away for the sake of newer records, which were then given up",

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use log::compaction::plan;
 use log::storage::Storage;
 use log::storage::memory::{Call, Fault, Op};
-use log::{Journal, JournalConfig, Log, LogConfig, LogError, Progress, make_durable};
+use log::{Journal, JournalConfig, Log, LogConfig, LogError, Progress, SkipReason, SkippedBatch, make_durable};
 use protocol::batch::{self, BatchBuilder, Compacted, Compression, Header, Limits};
 
 use super::history::{History, Write, header, records};
@@ -583,6 +583,11 @@ fn a_compaction_merges_no_more_segments_than_there_is_room_for() {
     assert!(switched.len() > 1 && disk.used() < used - (3 << 20), "{switched:?}, {used} bytes before");
 }
 
+/// The batch that a compaction reports at its end.
+fn skipped_in(switched: &[log::Switched]) -> Option<SkippedBatch> {
+    switched.last().expect("there is work").skipped
+}
+
 /// Producers could once write records that nobody can read.
 fn unreadable_at(offset: u64) -> Vec<u8> {
     let mut unreadable = batch(offset, 1, 1, 50, 1);
@@ -602,7 +607,7 @@ fn a_batch_that_cannot_be_read_stays_and_so_do_tombstones_behind_it() {
         history.append(&mut log, &write).expect("append");
         finalize_segment(&mut log);
         let switched = compact(&mut log, eager(now_ms)).expect("a sound disk");
-        assert_eq!(switched.last().expect("there is work").unreadable, Some(1));
+        assert_eq!(skipped_in(&switched), Some(SkippedBatch { first: 1, last: 1, reason: SkipReason::Undecodable }));
     }
     let found = read_all(&log);
     assert_eq!(found[1], unreadable);
@@ -764,7 +769,7 @@ fn a_tombstones_clock_waits_until_all_keys_of_its_batch_have_fitted() {
     history.append(&mut log, &Write { records: 20, ..Write::of(0, false) }).expect("append");
     finalize_segment(&mut log);
     let switched = compact(&mut log, log::CompactionRules { keys_bytes: 16 * 16, ..patient(0) }).expect("a sound disk");
-    assert_eq!(switched.last().expect("there is work").unreadable, None);
+    assert_eq!(skipped_in(&switched), None);
     assert!(headers(&log).iter().all(|header| !header.attributes.has_delete_horizon()));
     check_clock_starts_now(&mut log, 0, 20);
 }
@@ -775,7 +780,8 @@ fn a_tombstones_clock_waits_for_a_skipped_batch() {
     drop(log);
     // The tombstone fits with a horizon, but the two other values do not.
     let (mut log, _) = open(&disk, LogConfig { max_batch_bytes: 80, ..tiny() });
-    compact(&mut log, patient(0)).expect("a sound disk");
+    let switched = compact(&mut log, patient(0)).expect("a sound disk");
+    assert_eq!(skipped_in(&switched), Some(SkippedBatch { first: 0, last: 2, reason: SkipReason::TooLarge }));
     assert!(headers(&log).iter().all(|header| !header.attributes.has_delete_horizon()));
     drop(log);
     check_clock_starts_now(&mut open(&disk, tiny()).0, 0, 3);
@@ -806,14 +812,18 @@ fn with_copied(tombstones: &[Write]) -> log::storage::memory::MemStorage {
 }
 
 /// Writes a key, restarts, and compacts with room for only one tombstone and its old horizon. Returns the offsets and the skipped batch.
-fn compact_without_room(disk: &log::storage::memory::MemStorage, key: u8, after_ms: i64) -> (Vec<u64>, Option<u64>) {
+fn compact_without_room(
+    disk: &log::storage::memory::MemStorage,
+    key: u8,
+    after_ms: i64,
+) -> (Vec<u64>, Option<SkippedBatch>) {
     let (mut log, _) = open(disk, tiny());
     History::default().append(&mut log, &one(key, true)).expect("append");
     finalize_segment(&mut log);
     drop(log);
     let (mut log, _) = open(disk, LogConfig { max_batch_bytes: 70, ..tiny() });
     let switched = compact(&mut log, patient(MUCH_LATER + after_ms)).expect("a sound disk");
-    (offsets(&log), switched.last().expect("there is work").unreadable)
+    (offsets(&log), skipped_in(&switched))
 }
 
 #[test]
@@ -828,10 +838,29 @@ fn a_tombstones_clock_starts_again_even_if_its_copied_batch_has_no_room_for_the_
 }
 
 #[test]
+fn a_batch_without_room_for_a_horizon_is_reported_as_such_until_all_of_it_is_deleted() {
+    let (disk, log, _) = written(&[Write { records: 2, ..Write::of(0, false) }, one(9, true)]);
+    drop(log);
+    let skipped = Some(SkippedBatch { first: 0, last: 1, reason: SkipReason::NoRoomForHorizon });
+    // The batch shares its segment with a later one, so compaction still meets it when it is deleted.
+    for (start, expected) in [(0, skipped), (1, skipped), (2, None)] {
+        let (mut log, _) = open(&disk, tiny());
+        log.drop_head(start).expect("a sound disk");
+        History::default().append(&mut log, &one(200 + start as u8, true)).expect("append");
+        finalize_segment(&mut log);
+        drop(log);
+        let (mut log, _) = open(&disk, LogConfig { max_batch_bytes: 70, ..tiny() });
+        let switched = compact(&mut log, patient(MUCH_LATER)).expect("a sound disk");
+        assert_eq!(skipped_in(&switched), expected, "from {start}");
+    }
+}
+
+#[test]
 fn of_too_many_copied_batches_without_room_the_last_wait_and_are_reported() {
     let last = log::limits::LATER_HORIZONS_MAX as u64 + 1;
     let disk = with_copied(&Vec::from_iter((0..last).map(|key| one(key as u8, false))));
-    assert_eq!(compact_without_room(&disk, 200, 0), (Vec::from_iter(1..=last + 1), Some(last)));
+    let skipped = SkippedBatch { first: last, last, reason: SkipReason::TooManyHorizons };
+    assert_eq!(compact_without_room(&disk, 200, 0), (Vec::from_iter(1..=last + 1), Some(skipped)));
     assert_eq!(compact_without_room(&disk, 200, 100), (vec![last, last + 2], None));
     assert_eq!(compact_without_room(&disk, 200, 199), (vec![last, last + 3], None));
     assert_eq!(compact_without_room(&disk, 200, 200), (vec![last + 4], None));
@@ -864,7 +893,7 @@ fn a_copied_tombstones_clock_starts_when_the_last_unreadable_batch_before_it_is_
         finalize_segment(&mut log);
         let switched = compact(&mut log, patient(now_ms)).expect("a sound disk");
         let is_there = headers(&log).iter().any(|header| header.base_offset == 3 && header.record_count == 1);
-        assert_eq!((switched.last().expect("there is work").unreadable, is_there), (skipped, stays), "at {now_ms}");
+        assert_eq!((skipped_in(&switched).map(|batch| batch.first), is_there), (skipped, stays), "at {now_ms}");
     }
 }
 

@@ -871,7 +871,7 @@ fn a_compaction_ends_when_its_topic_keeps_more_from_now_on() {
 fn a_batch_that_compaction_skips_is_reported_over_a_restart_until_it_is_deleted() {
     let mut trio = Trio::compacted();
     let mut builder = BatchBuilder::new(Compression::None);
-    builder.push(1_000, Some(b"key"), Some(b"secret"), &[]).expect("small");
+    (0..3).for_each(|_| builder.push(1_000, Some(b"key"), Some(b"secret"), &[]).expect("small"));
     let mut batch = builder.build().expect("not empty");
     batch[Header::LEN..][..2].fill(0xff);
     let crc = crc32c::crc32c(&batch[Header::CRC_FROM..]);
@@ -884,6 +884,9 @@ fn a_batch_that_compaction_skips_is_reported_over_a_restart_until_it_is_deleted(
     trio.lead(1);
     trio.wait(1_000);
     assert_eq!(trio.notices(1), [notices::Kind::BatchSkipped]);
-    trio.with(1, |p, now, out| p.step(Input::Retain { upto: 1 }, now, out));
-    assert_eq!(trio.notices(1), []);
+    for (upto, left) in [(0, Some("offsets 0 to 2")), (2, Some("offsets 2 to 2")), (3, None)] {
+        trio.with(1, |p, now, out| p.step(Input::Retain { upto }, now, out));
+        let notice = trio.with(1, |p, now, out| p.compaction_notices(out.wall_ms, now.at).next());
+        assert_eq!(notice.map(|notice| notice.offsets).as_deref(), left, "deleted before {upto}");
+    }
 }
