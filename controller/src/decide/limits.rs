@@ -283,7 +283,7 @@ pub const HEALTH_NAMED_MAX: usize = 5;
 pub const HEALTH_TOPICS_NAMED_MAX: usize = 20;
 /// Largest tolerated difference between wall clocks: far more than the error of NTP plus the delay of a report.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 10_000;
-/// Time for which a node's clock helps to tell a leap of all clocks, ms. That of a silent node would deny the leap for good.
+/// Time for which a silent node's clock counts while others report theirs, ms. It would otherwise deny a leap or a correction for good.
 pub const CLOCK_HEARD_MS_MAX: Millis = 60_000;
 /// Health notes a gap in the cluster's time from this length on, ms: a shorter one hardly delays anything.
 pub const GAP_NOTED_MS_MIN: i64 = 3_600_000;

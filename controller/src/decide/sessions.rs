@@ -308,7 +308,7 @@ impl Sessions {
 
     /// The time by which the notes about elections end. Neither one clock that is ahead nor a leap of all advances it.
     pub(crate) fn time_reached(&self, now: Now) -> Millis {
-        self.clocks.time_for(UNCLEAN_SHOWN_MS, self.clocks.time_passed(now).unwrap_or(now.wall))
+        self.clocks.time_for(UNCLEAN_SHOWN_MS, now)
     }
 
     /// Records another node's wall clock, in ms since 1970. 0 means that it was not reported.

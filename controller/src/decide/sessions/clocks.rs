@@ -29,15 +29,6 @@ fn signed(ms: Millis) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
 
-/// The lower and the upper median of this controller's clock and those with these offsets.
-fn medians(offsets: impl Iterator<Item = i64>, now: Now) -> (Millis, Millis) {
-    let others = offsets.map(|offset| offset.saturating_add(signed(now.mono)));
-    let mut clocks: Vec<i64> = others.chain([signed(now.wall)]).collect();
-    clocks.sort_unstable();
-    let at = |index: usize| clocks.get(index).map_or(now.wall, |ms| u64::try_from(*ms).unwrap_or(0));
-    (at((clocks.len() - 1) / 2), at(clocks.len() / 2))
-}
-
 impl Clocks {
     /// Records that another node's clock showed `wall` at the monotonic time `now`. 0 means that it was not reported.
     pub(super) fn set(&mut self, owner: ClockOwner, wall: Millis, now: Millis) {
@@ -50,42 +41,53 @@ impl Clocks {
         self.offsets.remove(&owner);
     }
 
-    /// The lower and the upper median of all clocks, this controller's included. They are equal if the number of clocks is odd.
+    /// The lower and the upper median of the clocks, this controller's included. They are equal if the number of clocks is odd.
+    /// Dates, ages and gaps must all go by the same clocks. Those of nodes that have fallen silent while others report are left out.
     fn medians(&self, now: Now) -> (Millis, Millis) {
-        medians(self.offsets.values().map(|(offset, _)| *offset), now)
+        let newest = self.offsets.values().map(|(_, at)| *at).max().unwrap_or(0);
+        let recent = self.offsets.values().filter(|(_, at)| newest - *at <= CLOCK_HEARD_MS_MAX);
+        let others = recent.map(|(offset, _)| offset.saturating_add(signed(now.mono)));
+        let mut clocks: Vec<i64> = others.chain([signed(now.wall)]).collect();
+        clocks.sort_unstable();
+        let at = |index: usize| clocks.get(index).map_or(now.wall, |ms| u64::try_from(*ms).unwrap_or(0));
+        (at((clocks.len() - 1) / 2), at(clocks.len() / 2))
     }
 
-    /// The same among the nodes that have reported lately. None if there are none.
-    fn recent_medians(&self, now: Now) -> Option<(i64, i64)> {
-        let recent = self.offsets.values().filter(|(_, at)| now.mono.saturating_sub(*at) <= CLOCK_HEARD_MS_MAX);
-        let mut offsets = recent.map(|(offset, _)| *offset).peekable();
-        offsets.peek()?;
-        let (low, high) = medians(offsets, now);
-        Some((signed(low), signed(high)))
+    /// The same, or None if no other node's clock is known yet.
+    fn bounds(&self, now: Now) -> Option<(Millis, Millis)> {
+        (!self.offsets.is_empty()).then(|| self.medians(now))
+    }
+
+    /// The time up to which the gaps are known.
+    fn cluster_time(&self, now: Now) -> Option<Millis> {
+        self.cluster.time(now.mono).and_then(|ms| u64::try_from(ms).ok())
     }
 
     /// Notes a leap of the clocks. Call it before anything is decided at this time.
     pub(in crate::decide) fn follow(&mut self, image: &MetadataImage, now: Now) {
         self.cluster.take(image.cluster.clock.as_ref(), now.mono);
-        if let Some((low, high)) = self.recent_medians(now) {
-            self.cluster.follow(low, high, now.mono);
+        if let Some((low, high)) = self.bounds(now) {
+            self.cluster.follow(signed(low), signed(high), now.mono);
         }
     }
 
     /// The reading to store, if one is due.
     pub(in crate::decide) fn reading_due(&self, now: Now) -> Option<ClockReading> {
-        let (low, high) = self.recent_medians(now)?;
-        self.cluster.reading_due(low, high, now.mono)
+        let (low, high) = self.bounds(now)?;
+        self.cluster.reading_due(signed(low), signed(high), now.mono)
     }
 
-    /// The time by which something expires that lasts so long. Gaps in the cluster's time do not advance it.
-    pub(super) fn time_for(&self, lifetime: Millis, time: Millis) -> Millis {
+    /// The time by which something expires that lasts so long. Gaps in the cluster's time do not advance it, and neither does a leap that
+    /// has yet to be noted as one.
+    pub(super) fn time_for(&self, lifetime: Millis, now: Now) -> Millis {
+        let latest = self.cluster_time(now).map_or(Millis::MAX, |ms| ms.saturating_add(CLOCK_AHEAD_MS_MAX));
+        let time = self.medians(now).0.min(latest);
         u64::try_from(self.cluster.gaps().time_for(lifetime, signed(time))).unwrap_or(0)
     }
 
     /// A time that has certainly been reached, even if one clock is wrong. None if no other node's clock is known yet.
-    pub(super) fn time_passed(&self, now: Now) -> Option<Millis> {
-        (!self.offsets.is_empty()).then(|| self.medians(now).0)
+    fn time_passed(&self, now: Now) -> Option<Millis> {
+        self.bounds(now).map(|(low, _)| low)
     }
 
     /// Topics that were deleted at least `grace` ago. If a deletion is dated in the future, the time since this
@@ -113,18 +115,23 @@ impl Clocks {
     }
 
     /// The timestamp to record for an event at which this controller's clock showed `read`. It is corrected if the other nodes' clocks
-    /// disagree.
+    /// disagree, or if it is behind the cluster's time.
     pub(in crate::decide) fn date(&self, now: Now, read: Millis) -> Millis {
         let median = self.medians(now).1;
         let agrees = self.offsets.is_empty() || read.abs_diff(median) <= CLOCK_AHEAD_MS_MAX;
-        if agrees { read } else { median }
+        self.caught_up(now, if agrees { read } else { median })
     }
 
     /// Like [`Self::date`], but if the clocks are evenly split, this controller's decides, unless it is behind the cluster's time.
     pub(in crate::decide) fn event_date(&self, now: Now, read: Millis) -> Millis {
         let (low, high) = self.medians(now);
-        let date = if (low..=high).contains(&read) { read } else { self.date(now, read) };
-        let reached = self.cluster.time(now.mono).and_then(|ms| u64::try_from(ms).ok()).unwrap_or(0).min(high);
+        if (low..=high).contains(&read) { self.caught_up(now, read) } else { self.date(now, read) }
+    }
+
+    /// The date, or the cluster's time if the date is behind that. This controller's clock alone cannot take the cluster's time back.
+    fn caught_up(&self, now: Now, date: Millis) -> Millis {
+        let latest = self.bounds(now).map_or(Millis::MAX, |(_, high)| high);
+        let reached = self.cluster_time(now).unwrap_or(0).min(latest);
         if reached.saturating_sub(date) > CLOCK_AHEAD_MS_MAX { reached } else { date }
     }
 }
@@ -178,7 +185,32 @@ mod tests {
         clocks.follow(&MetadataImage::default(), NOW);
         clocks.set(ClockOwner::Broker(BrokerId(1)), later.wall, later.mono);
         clocks.follow(&MetadataImage::default(), later);
-        assert_eq!(clocks.time_for(24 * HOUR, later.wall), NOW.wall + HOUR);
+        assert_eq!(clocks.time_for(24 * HOUR, later), NOW.wall + HOUR);
+        assert_eq!(clocks.time_passed(later), Some(later.wall), "ages would stand still in the gap");
+        assert_eq!(clocks.date(later, later.wall), later.wall, "a date in the gap would age from the gap's end");
+    }
+
+    #[test]
+    fn the_clocks_of_silent_nodes_age_nothing_once_a_leap_is_taken_back() {
+        let (image, mut clocks) = (MetadataImage::default(), clocks(&[NOW.wall; 5]));
+        clocks.follow(&image, NOW);
+        let ahead = Now { wall: NOW.wall + 100 * HOUR, ..NOW };
+        (1..=5).for_each(|id| clocks.set(ClockOwner::Broker(BrokerId(id)), ahead.wall, ahead.mono));
+        clocks.follow(&image, ahead);
+        let corrected = Now { mono: NOW.mono + HOUR, wall: NOW.wall + HOUR };
+        clocks.set(ClockOwner::Broker(BrokerId(1)), corrected.wall, corrected.mono);
+        clocks.follow(&image, corrected);
+        assert_eq!(clocks.time_passed(corrected), Some(corrected.wall));
+    }
+
+    #[test]
+    fn a_controller_that_has_heard_no_other_clock_goes_by_the_stored_reading() {
+        let (mut image, mut clocks) = (MetadataImage::default(), clocks(&[]));
+        image.cluster.clock = Some(ClockReading { at_ms: signed(NOW.wall), gaps: Vec::new() });
+        let (behind, ahead) = (Now { wall: HOUR, ..NOW }, Now { wall: 2 * NOW.wall, ..NOW });
+        clocks.follow(&image, behind);
+        assert_eq!([clocks.date(behind, behind.wall), clocks.event_date(behind, behind.wall)], [NOW.wall; 2]);
+        assert_eq!(clocks.time_for(HOUR, ahead), NOW.wall + CLOCK_AHEAD_MS_MAX);
     }
 
     #[test]
