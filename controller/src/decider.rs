@@ -266,13 +266,12 @@ impl Decider {
             false => run_batch(image, &mut sessions, now, commands),
             true => run_on_full_disk(image, &mut sessions, now, commands, &disk_full()),
         };
-        let accepted = commands.iter().zip(&plan.replies).filter(|(_, reply)| reply.is_ok());
-        let round = Round { image, sessions: &sessions, now, commands: accepted.map(|(command, _)| command).collect() };
+        let round = Round::of(&plan, image, &sessions, now, commands);
         let mut recorder = self.recorder.clone();
         recorder.record(&round, &plan.facts);
         if !is_disk_full {
             recorder.append_to(&round, &mut plan.facts);
-            clock_readings::append_to(&round, &mut plan.facts);
+            clock_readings::append_to(&mut plan, image, &sessions, now, commands);
         }
         (plan, recorder)
     }

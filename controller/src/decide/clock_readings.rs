@@ -2,29 +2,35 @@
 //!
 //! No decision waits for that write: a node notices by itself that the wall time has run away from the last reading.
 
+use super::batch::Plan;
+use super::command::{Command, Now};
 use super::events::Round;
+use super::sessions::Sessions;
 use super::tenures::missing_mark;
 use protocol::metadata::features::Feature;
+use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Fact;
 
-/// Appends a reading to the facts of a batch, if one is due. It fits into the room that every batch leaves free.
-pub(crate) fn append_to(round: &Round<'_>, facts: &mut Vec<Fact>) {
-    if !round.image.cluster.allows(Feature::ClockReadings) || (facts.is_empty() && !round.may_write_alone()) {
+/// Appends a reading to the plan that was decided with these arguments, if one is due. It fits into the room that every batch leaves free.
+pub fn append_to(plan: &mut Plan, image: &MetadataImage, sessions: &Sessions, now: Now, commands: &[Command]) {
+    if !image.cluster.allows(Feature::ClockReadings) {
         return;
     }
-    let Some(reading) = round.sessions.clocks.reading_due(round.now) else { return };
-    if facts.is_empty() {
-        facts.extend(missing_mark(round.image, round.sessions, round.now));
+    let Some(reading) = sessions.clocks.reading_due(now) else { return };
+    if plan.facts.is_empty() {
+        if !Round::of(plan, image, sessions, now, commands).may_write_alone() {
+            return;
+        }
+        plan.facts.extend(missing_mark(image, sessions, now));
     }
-    facts.push(Fact::ClockRead(reading));
+    plan.facts.push(Fact::ClockRead(reading));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::decide::batch::run_batch;
-    use crate::decide::command::{Command, Now};
-    use crate::decide::sessions::{ClockOwner, Sessions};
+    use crate::decide::sessions::ClockOwner;
     use crate::decide::tests::world::{World, b, timers};
     use protocol::ids::Millis;
 
@@ -35,9 +41,9 @@ mod tests {
         let now = Now { wall: world.now().wall + ahead_ms, ..world.now() };
         world.sessions.on_clock(ClockOwner::Broker(b(1)), now.wall, now.mono);
         let tick = [Command::Tick];
-        let mut facts = run_batch(&world.image, &mut world.sessions, now, &tick).facts;
-        let round = Round { image: &world.image, sessions: &world.sessions, now, commands: tick.iter().collect() };
-        append_to(&round, &mut facts);
+        let mut plan = run_batch(&world.image, &mut world.sessions, now, &tick);
+        append_to(&mut plan, &world.image, &world.sessions, now, &tick);
+        let facts = plan.facts;
         let has_read = facts.iter().any(|fact| matches!(fact, Fact::ClockRead(_)));
         if !facts.is_empty() {
             world.apply(facts);

@@ -10,7 +10,7 @@ mod backup;
 pub mod balance;
 pub mod batch;
 mod changes;
-pub(crate) mod clock_readings;
+pub mod clock_readings;
 pub mod command;
 pub(crate) mod events;
 pub mod health;

@@ -7,6 +7,7 @@
 use super::buggify::Point;
 use super::clock::Clock;
 use super::counters::KnownDisks;
+use super::draw::stream;
 use super::health::Heard;
 use super::laws::{Law, Laws};
 use super::sometimes::Sometimes;
@@ -17,6 +18,7 @@ use super::wire::{Origin, Report};
 use crate::random::Random;
 use bytes::Bytes;
 use controller::decide::batch::{Plan, run_batch};
+use controller::decide::clock_readings;
 use controller::decide::command::{Command, Heartbeat, HeartbeatAnswer, Now, Reply};
 use controller::decide::health::Summary;
 use controller::decide::membership::brokers::why_fenced;
@@ -76,6 +78,8 @@ pub(super) struct Controller {
 pub(super) struct Quorum {
     /// The fold of everything committed.
     pub(super) image: MetadataImage,
+    /// The newest batch that does more than store a reading of the clock.
+    pub(super) last_change: BatchNo,
     /// Encoded batches, in order from batch 1.
     pub(super) log: Vec<Bytes>,
     /// The image after so many batches.
@@ -118,6 +122,7 @@ impl Quorum {
         let slow = if Point::RareTicks.is_on(buggify) { 3 } else { 1 };
         Self {
             image: MetadataImage::default(),
+            last_change: BatchNo::default(),
             log: Vec::new(),
             images: vec![Arc::default()],
             members: clocks.iter().map(member).collect(),
@@ -148,6 +153,9 @@ impl Quorum {
             Ok((image, _)) => {
                 laws.observe(now, &Told::Committed { batch: &batch, before: &self.image, after: &image })?;
                 watch(&self.image, &image, &batch, laws);
+                if !is_only_reading(&batch.facts) {
+                    self.last_change = image.batch_no;
+                }
                 self.image = image.clone();
                 self.images.push(Arc::new(image));
                 self.log.push(bytes);
@@ -164,6 +172,11 @@ impl Quorum {
                 Err(law.broken(format!("the metadata log stops every node: {error}")))
             }
         }
+    }
+
+    /// Whether there are batches after this one, and they only store readings of the clock.
+    pub(super) fn has_only_readings_after(&self, batch_no: BatchNo) -> bool {
+        (self.last_change..self.image.batch_no).contains(&batch_no)
     }
 
     /// A batch is in flight.
@@ -232,6 +245,7 @@ impl Quorum {
         // Nobody asks for the numbers that were left out: whoever follows begins with a snapshot.
         self.log.resize(length, Bytes::new());
         self.images.resize(length + 1, Arc::new(first.clone()));
+        self.last_change = first.batch_no;
         self.image = first;
         self.end_zombie();
         (self.active, self.in_flight, self.unheard) = (None, None, None);
@@ -284,6 +298,12 @@ impl Quorum {
         if let Some(backup) = report.backup {
             member.sessions.on_backup_report(image, from, backup, member.clock.shows(now));
         }
+    }
+
+    /// A heartbeat tells a controller what its broker's wall clock shows.
+    pub(super) fn hear_clock(&mut self, to: usize, broker: BrokerId, clock: Clock, now: Millis) {
+        let (member, wall) = (&mut self.members[to], u64::try_from(clock.wall(now)).unwrap_or(0));
+        member.sessions.on_clock(ClockOwner::Broker(broker), wall, member.clock.shows(now));
     }
 
     /// Queues a command; refused when the asked controller is not the active one, or the queue is full.
@@ -469,7 +489,9 @@ impl Quorum {
         let member = &mut self.members[active];
         let wall = u64::try_from(member.clock.wall(now)).unwrap_or(0);
         let moment = Now { mono: member.clock.shows(now), wall };
-        let Plan { facts, replies, more } = run_batch(&self.image, &mut member.sessions, moment, &commands);
+        let mut plan = run_batch(&self.image, &mut member.sessions, moment, &commands);
+        clock_readings::append_to(&mut plan, &self.image, &member.sessions, moment, &commands);
+        let Plan { facts, replies, more } = plan;
         self.more = more;
         let told: Vec<_> = commands.into_iter().zip(replies.iter().cloned()).collect();
         laws.observe(now, &Told::Decided { facts: &facts, decided: &told })?;
@@ -481,6 +503,8 @@ impl Quorum {
             return Ok(());
         }
         let slow = if Point::SlowCommit.is_on(self.buggify) { 400 } else { 25 };
+        let mut for_reading = stream(now, "clock reading");
+        let rng = if is_only_reading(&facts) { &mut for_reading } else { rng };
         let batch = MetadataBatch { base: self.image.batch_no, facts: self.pad_anchor(facts) };
         let due = now + rng.between(1, slow);
         let applies = if Point::SlowApply.is_on(self.buggify) { due + rng.between(1, 600) } else { due };
@@ -515,6 +539,34 @@ impl Quorum {
     }
 }
 
+/// Whether a batch was written only for a reading of the clock. A controller's first batch also begins its tenure.
+fn is_only_reading(facts: &[Fact]) -> bool {
+    matches!(facts, [Fact::ClockRead(_)] | [Fact::TenureBegan(_), Fact::ClockRead(_)])
+}
+
 fn unknown() -> ApiError {
     ApiError::new(ErrorCode::OutcomeUnknown, "the batch's fate is not known")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::calm_world;
+    use protocol::metadata::record::{ConfigResource, ConfigSet};
+    use protocol::metadata::time::ClockReading;
+
+    #[test]
+    fn a_reading_is_no_change_and_hides_none() {
+        let mut world = calm_world(1);
+        let (quorum, laws) = (&mut world.quorum, &mut world.laws);
+        let reading = |at_ms| Fact::ClockRead(ClockReading { at_ms, gaps: Vec::new() });
+        let (key, value) = ("delete.grace.ms".to_owned(), "3000".to_owned());
+        let change = Fact::ConfigSet(ConfigSet { resource: ConfigResource::Cluster, key, value });
+        let formed = quorum.committed();
+        quorum.seed(vec![reading(1)], laws);
+        assert!(quorum.has_only_readings_after(formed));
+        quorum.seed(vec![change, reading(2)], laws);
+        quorum.seed(vec![reading(3)], laws);
+        assert!(!quorum.has_only_readings_after(formed.next()));
+    }
 }

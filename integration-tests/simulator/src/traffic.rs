@@ -387,6 +387,9 @@ impl World {
                     report.vitals.iter().for_each(|it| self.laws.troubles.hear(self.now, heartbeat.broker, it));
                     self.quorum.report(to, &heartbeat, *report, self.now);
                 }
+                if let Some(node) = self.nodes.get(&heartbeat.broker) {
+                    self.quorum.hear_clock(to, heartbeat.broker, node.clock, self.now);
+                }
                 self.heartbeat(to, life, seq, &heartbeat)
             }
         }
@@ -412,7 +415,7 @@ impl World {
             rtt_ms: self.plan.rtt_ms,
             error: answer.error.map(|e| e.code),
         };
-        self.to_broker(broker, life, delay, ToBroker::Answer(answer));
+        self.to_broker(broker, life, delay, ToBroker::Answer(answer, self.quorum.members[to].clock));
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! What travels between the simulated processes, and what is due in one. Data only.
 
+use super::clock::Clock;
 use super::linked::outside::LinkMessage;
 use super::process::BackupOrder;
 use super::told::Who;
@@ -182,7 +183,8 @@ pub(super) enum ToBroker {
     /// Where the active controller stands, asked before a registration.
     ActiveControllerAt(BatchNo),
     ProofTaken(Result<(), ErrorCode>),
-    Answer(HeartbeatAnswer),
+    /// With the clock of the controller that gave it.
+    Answer(HeartbeatAnswer, Clock),
     /// An item of the metadata feed.
     Feed {
         stream: u64,
@@ -389,7 +391,7 @@ impl ToBroker {
             Self::Wake => 1,
             Self::Registered(_) | Self::ActiveControllerAt(_) => 2,
             Self::ProofTaken(_) => 3,
-            Self::Answer(_) => 4,
+            Self::Answer(..) => 4,
             Self::Feed { .. } => 5,
             Self::Partition { .. } => 6,
             Self::IsrResult { .. } => 7,
@@ -411,7 +413,7 @@ impl ToBroker {
 
     fn text(&self) -> Option<String> {
         match self {
-            Self::Wake | Self::Answer(_) => None,
+            Self::Wake | Self::Answer(..) => None,
             Self::Partition { at, input, payload, stream } => {
                 let from = stream.map_or_else(String::new, |(f, l, g)| format!(" on stream {g} of b{f} to b{l}"));
                 Some(format!("{}/{}: {input:?}, {} batches{from}", short(at), at.partition, payload.len()))

@@ -8,6 +8,7 @@ mod recorder;
 
 pub(crate) use recorder::Recorder;
 
+use super::batch::Plan;
 use super::command::{Command, Now};
 use super::limits::EVENT_SUBJECTS_MAX;
 use super::resources::upgrade;
@@ -37,7 +38,19 @@ pub(crate) struct Round<'a> {
     pub(crate) commands: Vec<&'a Command>,
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    /// The round in which this plan was decided.
+    pub(crate) fn of(
+        plan: &Plan,
+        image: &'a MetadataImage,
+        sessions: &'a Sessions,
+        now: Now,
+        commands: &'a [Command],
+    ) -> Self {
+        let accepted = commands.iter().zip(&plan.replies).filter(|(_, reply)| reply.is_ok());
+        Self { image, sessions, now, commands: accepted.map(|(command, _)| command).collect() }
+    }
+
     /// Whether a batch may consist of nothing but events or a reading of the clock. No command waits for such a write. A controller that
     /// may have started from an old disk must not fork the history for it, and only brokers can tell it that it has.
     pub(super) fn may_write_alone(&self) -> bool {

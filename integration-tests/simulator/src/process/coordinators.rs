@@ -235,10 +235,11 @@ impl Process {
     /// It has the bounds of the wall time only in runs in which something expires by them.
     pub(super) fn coordinators_time(&self, now: Millis) -> groups::Now {
         let (mono, wall) = (self.setup.clock.shows(now), self.wall(now));
+        let exact = groups::Now { gaps: self.time.gaps(), ..groups::Now::exactly(mono, wall.ms) };
         if self.setup.expiry.is_none() {
-            return groups::Now::exactly(mono, wall.ms);
+            return exact;
         }
-        groups::Now { earliest: wall.earliest, latest: wall.latest, ..groups::Now::exactly(mono, wall.ms) }
+        groups::Now { earliest: wall.earliest, latest: wall.latest, ..exact }
     }
 
     /// When a coordinator wants its next turn, on this node's clock.

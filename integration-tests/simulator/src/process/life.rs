@@ -120,6 +120,7 @@ impl Process {
         let (before, image) = (self.image().batch_no, Arc::new(image));
         laws.observe(now, &Told::Image { who: self.who(), before, image: &image })?;
         self.core.take_image(image, change, self.now(now));
+        self.follow_clocks(now);
         self.follow_leaderships(now);
         self.plan_copying(now);
         self.live(LifeInput::Image(ImageSummary::of(self.image(), self.setup.id)), now);

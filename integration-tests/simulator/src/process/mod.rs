@@ -11,6 +11,7 @@ mod markers;
 mod retention;
 mod room;
 mod serve;
+mod time;
 
 pub(super) use self::backup::BackupOrder;
 use self::coordinators::Coordinators;
@@ -20,7 +21,7 @@ pub(super) use self::links::{CopyRequest, CopyResponse, PEER};
 use self::markers::MarkerWork;
 pub(super) use self::markers::OLD_PRODUCER;
 use super::buggify::Point;
-use super::clock::{Clock, wall as true_wall};
+use super::clock::Clock;
 use super::expiry::Expiry;
 use super::laws::{Law, Laws};
 use super::node::{ROOT, Remembered};
@@ -35,7 +36,6 @@ use broker_engine::mailbox::repair::RepairOrder;
 use broker_engine::metadata::feed::FeedReader;
 use broker_engine::partition::io::{IsrProposal, PartitionInstance};
 use broker_engine::shard::core::{CoreParts, ShardCore};
-use broker_engine::time::clocks::{Clocks, WallTime};
 use broker_membership::lifecycle::rejoining::Rejoining;
 use broker_membership::lifecycle::state::{Input as LifeInput, Lifecycle};
 use broker_replica::effect::LogEndReport;
@@ -113,7 +113,7 @@ pub(super) struct FeedState {
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) setup: Setup,
-    clocks: Clocks,
+    time: time::KnownTime,
     data: Arc<DataDir>,
     reserve: Arc<Reserve>,
     waiting: room::Waiting,
@@ -207,7 +207,7 @@ impl Process {
         let parts = CoreParts { shard: (0, 1), me: id, data: data.clone(), recovered, slots };
         Ok(Self {
             setup,
-            clocks: Clocks::default(),
+            time: time::KnownTime::default(),
             data,
             reserve,
             waiting: room::Waiting::default(),
@@ -268,19 +268,13 @@ impl Process {
         point.is_on(self.setup.buggify)
     }
 
-    /// The time here, by this process's wall clock and those of the controllers that it has heard.
-    fn wall(&self, now: Millis) -> WallTime {
-        let (own, local) = (self.setup.clock.wall(now), self.setup.clock.shows(now));
-        self.clocks.middle(own, local).time(own, local)
-    }
-
     fn now(&self, now: Millis) -> Now {
         Now { at: self.setup.clock.shows(now), lease: self.lease }
     }
 
     fn begin_turn(&mut self, now: Millis) {
         self.touched.clear();
-        let (wall, credits) = (self.wall(now), !self.is(Point::CreditsScarce));
+        let (wall, credits) = (self.follow_clocks(now), !self.is(Point::CreditsScarce));
         self.full |= self.setup.has_reserve && !self.reserve.is_held();
         let io = &mut self.core.io;
         (io.full, io.wall, io.credits) = (self.full, wall, credits);
@@ -307,10 +301,8 @@ impl Process {
             }
             ToBroker::ProofTaken(Ok(())) => self.live(LifeInput::ProofTaken, now),
             ToBroker::ProofTaken(Err(code)) => self.live(LifeInput::ProofFailed(code), now),
-            ToBroker::Answer(answer) => {
-                // Nobody sets the controllers' clocks wrong in this world, and each has one name.
-                let local = self.setup.clock.shows(now);
-                self.clocks.heard(answer.controller, true, true_wall(now), local, local);
+            ToBroker::Answer(answer, clock) => {
+                self.hear_clock(answer.controller, clock, now);
                 self.live(LifeInput::Answer(answer), now);
             }
             ToBroker::Feed { stream, item } => self.fed(stream, item, now, laws)?,

@@ -206,12 +206,12 @@ impl BackupLaws {
         self.note_mirror();
         self.images.note(&self.image);
         self.timeline.follow(before, &self.image, &self.histories);
-        // A batch that adds an anchor counts as trouble only if it also changes partitions.
+        // A batch that adds an anchor counts as trouble only if it also changes partitions. A reading of the clock never does.
         let has_changed =
             |topic: &Topic| before.topics.get(topic.id).is_none_or(|was| was.partitions != topic.partitions);
         let is_trouble =
             self.image.backup.anchors == before.backup.anchors || self.image.topics.iter().any(has_changed);
-        self.troubles.note_if(is_trouble, world.now);
+        self.troubles.note_if(is_trouble && !world.quorum.has_only_readings_after(before.batch_no), world.now);
         let oldest = before.backup.anchors.first().zip(after.anchors.first());
         self.tally.saw_if(oldest.is_some_and(|(was, is)| was.after < is.after), Sometimes::AnchorForgotten);
         for (at, _) in partitions_in(&self.image) {

@@ -19,7 +19,7 @@ pub(in crate::backed) struct Troubles {
     last_at: Millis,
     commits_stalled_until: BTreeMap<String, Millis>,
     replication_stalled_until: BTreeMap<TopicPartition, Millis>,
-    /// The newest batch at the last look. A later one may still be on its way to a sound broker.
+    /// The newest batch at the last look, not counting readings of the clock. A later one may still be on its way to a sound broker.
     batch_no: BatchNo,
     /// When the archivist last asked for a hold.
     pub(in crate::backed) held_at: Millis,
@@ -40,7 +40,7 @@ impl Troubles {
         let (image, now) = (&world.quorum.image, world.now);
         self.commits_stalled_until.clone_from(&world.commits_stalled_until);
         self.replication_stalled_until.clone_from(&world.replication_stalled_until);
-        let due = std::mem::replace(&mut self.batch_no, image.batch_no)..=image.batch_no;
+        let due = std::mem::replace(&mut self.batch_no, world.quorum.last_change)..=image.batch_no;
         let all_serve = world.nodes.values().all(|node| {
             let process = node.process.as_ref().filter(|_| node.frozen_until <= now && node.full_until == 0);
             process.is_some_and(|it| it.lease_runs(now) && !it.full && due.contains(&it.shard().image().batch_no))
