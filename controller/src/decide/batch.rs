@@ -9,7 +9,7 @@ use super::command::{Command, Now, Reply};
 use super::limits::{BATCH_FACT_BYTES_MAX, COMMAND_PARTITIONS_MAX, COMMANDS_MAX, READ_ONLY_SCANS_MAX};
 use super::resources::deleted;
 use super::sessions::Sessions;
-use super::{backup, decide, tenures};
+use super::{backup, clock_readings, decide, tenures};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicId;
 use protocol::metadata::draft::Draft;
@@ -92,13 +92,19 @@ pub fn run_on_full_disk(
     tenures::mark_first_batch(work.draft, work.sessions, now);
     record(committed, work.draft, work.sessions, 0, now);
     let waiting = replies.len() < commands.len();
-    Plan { facts: draft.into_facts(), replies, more: !done || waiting }
+    let mut facts = draft.into_facts();
+    // A deletion that is dated by clocks that have gone back would seem old by the last reading, once they are corrected.
+    if !facts.is_empty() {
+        facts.extend(clock_readings::due(committed, sessions, now));
+    }
+    Plan { facts, replies, more: !done || waiting }
 }
 
 /// Whether these facts free space, or create the topic for the groups' offsets. That happens once, and without it no consumer could work
-/// off the backlog that has filled the disk. Any batch may have to begin a tenure.
+/// off the backlog that has filled the disk. Any batch may have to begin a tenure, or to store a reading of the clock.
 pub fn fits_on_full_disk(facts: &[Fact]) -> bool {
-    let mut others = facts.iter().filter(|fact| !fact.frees_room() && !matches!(fact, Fact::TenureBegan(_)));
+    let mut others =
+        facts.iter().filter(|fact| !fact.frees_room() && !matches!(fact, Fact::TenureBegan(_) | Fact::ClockRead(_)));
     let is_offsets = |fact: &Fact| matches!(fact, Fact::TopicCreated(new) if new.name == OFFSETS_TOPIC);
     others.next().is_none_or(is_offsets) && !others.any(|fact| matches!(fact, Fact::TopicCreated(_)))
 }

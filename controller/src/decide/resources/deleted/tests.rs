@@ -288,7 +288,8 @@ fn on_a_full_disk_only_deletions_of_topics_are_written() {
     let plan = run_on_full_disk(&world.image, &mut world.sessions, now, &commands, &full);
     assert_eq!(plan.replies[0], Err(full));
     assert!(plan.replies[1].is_ok() && plan.replies[2].is_ok());
-    assert!(plan.facts.iter().all(Fact::frees_room), "{:?}", plan.facts);
+    let [deletion @ .., Fact::ClockRead(_)] = &plan.facts[..] else { panic!("{:?}", plan.facts) };
+    assert!(deletion.iter().all(Fact::frees_room), "{deletion:?}");
     world.apply(plan.facts);
     assert!(matches!(world.state(at), Some(TopicState::Discarded { .. })), "its space is needed at once");
 }
