@@ -222,7 +222,8 @@ impl ClusterClock {
         if !self.has_leapt && self.stored.as_ref().is_some_and(is_fresh) {
             return None;
         }
-        let at_ms = time.max(earliest).min(latest);
+        // The first reading must not be ahead of the right clock, or that could leap up to it unnoticed for as long as the other is wrong.
+        let at_ms = if self.stored.is_some() { time.max(earliest).min(latest) } else { earliest };
         let gaps = self.gaps();
         Some(ClockReading { at_ms, gaps: gaps.before(at_ms).collect() })
     }
@@ -341,6 +342,20 @@ mod tests {
         for (earliest, latest) in [(BEGIN - DAY, BEGIN), (BEGIN, BEGIN + DAY), (BEGIN, BEGIN)] {
             machine.clock.follow(earliest, latest, 0);
             assert_eq!((machine.clock.gaps(), machine.clock.reading_due(earliest, latest, 0)), (Gaps::NONE, None));
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_ahead_at_the_first_reading_hides_no_leap_of_both() {
+        let (mut clock, ahead, leap) = (ClusterClock::default(), BEGIN + 400 * DAY, 30 * DAY);
+        clock.follow(BEGIN, ahead, 0);
+        let first = clock.reading_due(BEGIN, ahead, 0);
+        for mut clock in [clock, ClusterClock::default()] {
+            clock.take(first.as_ref(), 0);
+            clock.follow(BEGIN, ahead, 0);
+            assert_eq!((clock.gaps(), clock.reading_due(BEGIN, ahead, 0)), (Gaps::NONE, None));
+            clock.follow(BEGIN + leap, ahead + leap, 0);
+            assert_eq!(clock.gaps().age(BEGIN - HOUR, BEGIN + leap), HOUR);
         }
     }
 
