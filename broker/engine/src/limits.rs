@@ -311,7 +311,7 @@ pub const REPLICA_TURN_MS: Millis = 2_000;
 pub(crate) const REPLICA_IDLE_MS: Millis = 100;
 /// A stream loses its share if no further MiB arrives for this long, ms. A connection that is dead has usually ended by then.
 pub const REPLICA_STALL_MS: Millis = 30_000;
-/// Memory for each batch in a list of producers, bytes.
+/// Memory for each entry in a list of producers, bytes.
 pub(crate) const DELETED_BATCH_BYTES: usize = 48;
 /// Links are tested with the highest traffic of this time, ms: a week, so that a quiet weekend does not let them pass.
 pub const LINK_PEAK_KEPT_MS: Millis = 7 * 86_400_000;

@@ -3,6 +3,7 @@
 //! before any other input. `Flush`, `SavePolicy`, `SaveDirectory` and `AlterPartition` are answered whenever they
 //! finish, with other inputs in between.
 
+use crate::producers::deleted::TransactionalProducer;
 use crate::producers::transactions::TransactionStep;
 use crate::producers::{Producers, Sequence, StoredBatch};
 use crate::view::PartitionView;
@@ -22,12 +23,19 @@ pub struct Deleted {
     pub batches: Vec<StoredBatch>,
     /// See [`EpochTable::inheritance`].
     pub epochs: Vec<EpochStart>,
+    /// The open transactions and the last markers, in the order of their producers' ids.
+    pub transactions: Vec<TransactionalProducer>,
 }
 
 impl Deleted {
     /// Whether it remembers nothing.
     pub fn is_empty(&self) -> bool {
-        self.batches.is_empty() && self.epochs.is_empty()
+        self.listed() == 0 && self.epochs.is_empty()
+    }
+
+    /// How many entries about producers it has.
+    pub fn listed(&self) -> usize {
+        self.batches.len() + self.transactions.len()
     }
 }
 

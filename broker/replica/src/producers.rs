@@ -2,9 +2,10 @@
 //! stored again.
 //!
 //! Each replica derives this state from its own log, so a new leader has it before it accepts its first batch. A replica that
-//! begins at its leader's log start gets the batches below it from the leader, and a mirror gets them from its owner.
+//! begins at its leader's log start gets the batches and transactions below it from the leader, and a mirror gets the batches from its owner.
 
 pub mod aborted;
+pub mod deleted;
 pub(crate) mod eviction;
 mod foreign;
 mod renamed;

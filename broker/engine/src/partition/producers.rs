@@ -5,7 +5,7 @@
 //! Invariant: a log that has batches of such producers has a snapshot. It may be torn, or belong to another history of the log. So a
 //! log that is large or may have transactions also keeps older copies of it. They are written in rotation, a minute apart, so that no
 //! power failure tears two of them. If no copy is usable, the whole log is read. What that cannot bring back, the remembered batches
-//! below the log start, is made durable before they are deleted.
+//! and transactions below the log start, is made durable before they are deleted.
 
 use log::{Damage, Log, LogError};
 use protocol::batch::Parts;
@@ -17,6 +17,7 @@ use std::collections::{BTreeSet, VecDeque};
 use super::{Partition, aborted, damage, markers};
 use crate::limits;
 use broker_replica::input::{ForeignBatches, Input, Pushed};
+use broker_replica::producers::deleted::TransactionalProducer;
 use broker_replica::producers::{Producers, Sequence, StoredBatch};
 use broker_replica::transactions::Transactions;
 
@@ -26,7 +27,8 @@ const VERSION: u32 = 2;
 /// The snapshot version without transaction state, written for logs that have none.
 const VERSION_WITHOUT_TRANSACTIONS: u32 = 1;
 
-/// The durable page with the remembered batches below the log start. Another format would need another name.
+/// The durable page with the remembered batches and transactions below the log start. It may grow at its end. Any other change of
+/// its format would need another name.
 pub(crate) const DELETED_PAGE: &str = "deleted";
 
 /// How many copies a log may have.
@@ -52,8 +54,8 @@ fn row(batch: &StoredBatch) -> Row {
     (s.producer, s.epoch, s.first, s.last, s.max_timestamp, s.is_append_time, base, end)
 }
 
-/// The checksums of the rows, with their version. They end a snapshot and the page of deleted batches, where releases up to 0.3 neither
-/// write nor read them.
+/// The checksums of the rows, with their version. They end a snapshot and follow the rows in the page of deleted batches, where releases
+/// up to 0.3 neither write nor read them.
 type Checksums = (u32, Vec<[u8; 4]>);
 
 const CHECKSUMS_VERSION: u32 = 1;
@@ -277,9 +279,24 @@ fn known_before(
     Ok((known_at_start(log)?, log.start_offset()))
 }
 
-fn encode_deleted(below: u64, batches: &[StoredBatch]) -> Vec<u8> {
-    postcard::to_vec(&(below, batches.iter().map(row).collect::<Vec<_>>(), checksums(batches)))
-        .expect("plain numbers always serialise")
+/// The version of the transactions that follow the checksums in the page of deleted batches, if there are any.
+const DELETED_TRANSACTIONS_VERSION: u32 = 1;
+
+fn encode_deleted(below: u64, batches: &[StoredBatch], transactions: &[TransactionalProducer]) -> Vec<u8> {
+    let head = (below, batches.iter().map(row).collect::<Vec<_>>(), checksums(batches));
+    let page = match transactions {
+        [] => postcard::to_vec(&head),
+        _ => postcard::to_vec(&(head, DELETED_TRANSACTIONS_VERSION, transactions)),
+    };
+    page.expect("plain numbers always serialise")
+}
+
+/// The transactions in what follows the rows of that page.
+fn transactions_in(rest: &[u8]) -> Vec<TransactionalProducer> {
+    match postcard::take_from_bytes::<(Checksums, u32, Vec<TransactionalProducer>)>(rest) {
+        Ok(((_, DELETED_TRANSACTIONS_VERSION, transactions), _)) => transactions,
+        _ => Vec::new(),
+    }
 }
 
 /// The producers of the deleted batches. Only another replica can replace their page, so without it the log counts as damaged.
@@ -293,8 +310,12 @@ fn known_at_start(log: &Log) -> Result<Producers, LogError> {
     let start = log.start_offset();
     let page = page.as_deref().and_then(|page| postcard::take_from_bytes::<(u64, Vec<Row>)>(page).ok());
     // If an older release has deleted more since, the producers may be further on than the page says.
-    let ((_, rows), rest) = page.filter(|((below, _), _)| *below >= start).unwrap_or_default();
-    Ok(Producers::of_deleted(batches_in(rows, rest), start))
+    let ((below, rows), rest) = page.filter(|((below, _), _)| *below >= start).unwrap_or_default();
+    // A rewind has made this a log with foreign batches, in which such transactions are forgotten.
+    let mut transactions = if log.provenance().rewinds == 0 { transactions_in(rest) } else { Vec::new() };
+    // Compaction passes only transactions that have ended, and may have removed their markers since.
+    transactions.retain(|known| known.open.is_none() || log.forgotten() <= below);
+    Ok(Producers::of_deleted(batches_in(rows, rest), start).with_transactions(transactions, start))
 }
 
 /// What a log must have before some batches are appended.
@@ -396,21 +417,25 @@ impl Partition {
         Ok(())
     }
 
-    /// Makes the remembered batches below an offset durable, before the log starts there.
+    /// Makes the remembered batches and transactions below an offset durable, before the log starts there.
     pub(super) fn save_deleted(&mut self, below: u64) -> Result<(), LogError> {
-        match self.replica.producers().batches_below(below).as_slice() {
-            [] if self.log.has_producer_snapshot() => self.log.remove_snapshot_page(DELETED_PAGE),
-            [] => Ok(()),
-            batches => self.store_deleted(&encode_deleted(below, batches)),
+        let batches = self.replica.producers().batches_below(below);
+        let transactions = self.replica.deleted_transactions(below);
+        match (batches.as_slice(), transactions.as_slice()) {
+            ([], []) if self.log.has_producer_snapshot() => self.log.remove_snapshot_page(DELETED_PAGE),
+            ([], []) => Ok(()),
+            _ => self.store_deleted(&encode_deleted(below, &batches, &transactions)),
         }
     }
 
-    /// The same for the batches that the leader or a mirror's owner has sent, before the log is reset.
+    /// The same for those that the leader or a mirror's owner has sent, before the log is reset.
     pub(super) fn save_inherited(&mut self, start: u64) -> Result<(), LogError> {
-        if self.replica.inherited().is_empty() {
+        let (batches, transactions) = (self.replica.inherited(), self.replica.inherited_transactions());
+        if batches.is_empty() && transactions.is_empty() {
             return Ok(());
         }
-        self.store_deleted(&encode_deleted(start, self.replica.inherited()))
+        let page = encode_deleted(start, batches, transactions);
+        self.store_deleted(&page)
     }
 
     /// On a full disk this uses the reserve. If that is not enough, it fails and the records have to stay.
@@ -522,7 +547,7 @@ mod tests {
     use super::*;
     use crate::tests::at;
     use broker_replica::limits::{PRODUCER_BATCHES, PRODUCERS_MAX};
-    use broker_replica::transactions::{Marker, TransactionStep};
+    use broker_replica::transactions::{Marker, StoredMarker, TransactionStep};
     use log::LogConfig;
     use log::storage::Storage;
     use log::storage::memory::MemStorage;
@@ -579,7 +604,29 @@ mod tests {
     #[test]
     fn the_page_of_deleted_batches_has_the_golden_format() {
         let golden = [9, 1, 128, 128, 128, 128, 224, 1, 6, 254, 255, 255, 255, 15, 2, 1, 1, 5, 8];
-        assert_eq!(encode_deleted(9, &[row()]), [&golden[..], &[1, 1, 10, 11, 12, 13]].concat());
+        let golden = [&golden[..], &[1, 1, 10, 11, 12, 13]].concat();
+        assert_eq!(encode_deleted(9, &[row()], &[]), golden);
+        let transactions = [1, 1, 128, 128, 128, 128, 224, 1, 6, 1, 5, 1, 128, 128, 128, 128, 224, 1, 4, 2, 1, 3, 4];
+        assert_eq!(encode_deleted(9, &[row()], &[open_at_row()]), [&golden[..], &transactions[..]].concat());
+    }
+
+    /// A transaction that begins with the batch of `row`, after a committed one.
+    fn open_at_row() -> TransactionalProducer {
+        let marker = Marker { producer: 7 << 32, epoch: 2, coordinator_epoch: 1, commit: true };
+        let last = Some(StoredMarker { marker, base: 3, end: 4 });
+        TransactionalProducer { producer: 7 << 32, epoch: 3, open: Some(5), last }
+    }
+
+    #[test]
+    fn the_page_of_deleted_batches_keeps_a_transaction_open_until_compaction_has_passed_it() {
+        for (forgotten, is_open) in [(9, true), (10, false)] {
+            let mut log = torn(false);
+            log.reset_for_copy(9, forgotten).expect("a sound disk");
+            let page = encode_deleted(9, &[row()], &[open_at_row()]);
+            log.store_durable_page(DELETED_PAGE, &page).expect("there is room");
+            let found = known_at_start(&log).expect("a sound disk");
+            assert_eq!((found.batches(), found.transactions().are_open()), (vec![row()], is_open));
+        }
     }
 
     #[test]
@@ -759,7 +806,7 @@ mod tests {
             store(&mut log, at(0), &mut Producers::default()).expect("there is room");
             let stored = match is_transactional {
                 true => log.store_snapshot_page(&copy_name(0), &encode(at(0), 0, None, &Producers::default())),
-                false => log.store_durable_page(DELETED_PAGE, &encode_deleted(0, &[])),
+                false => log.store_durable_page(DELETED_PAGE, &encode_deleted(0, &[], &[])),
             };
             stored.expect("there is room");
             // As under release 0.3, the log's state never learns of it.

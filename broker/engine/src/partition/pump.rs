@@ -174,7 +174,7 @@ impl Partition {
             && self.replica.foreign().has_foreign_epochs()
         {
             let batches = self.replica.producers().batches_below(from);
-            self.send_deleted(to, from, Deleted { batches, epochs: Vec::new() }, out);
+            self.send_deleted(to, from, Deleted { batches, ..Deleted::default() }, out);
         }
     }
 

@@ -98,7 +98,7 @@ impl FollowerStream {
 
     fn push_deleted(&self, to: SubscriptionId, push: &PushedBatches) {
         self.push(to, push);
-        let bytes = push.deleted.batches.len() * limits::DELETED_BATCH_BYTES;
+        let bytes = push.deleted.listed() * limits::DELETED_BATCH_BYTES;
         if self.has_account && bytes > 0 {
             self.spend(bytes);
             self.outbox.push(leader_message::Message::Charge(wire::Charge { bytes: bytes as u64 }).into());
@@ -157,7 +157,9 @@ pub fn check_hello(
 mod tests {
     use super::*;
     use broker_replica::input::PushNotes;
+    use broker_replica::producers::deleted::TransactionalProducer;
     use broker_replica::producers::{Sequence, StoredBatch};
+    use broker_replica::transactions::{Marker, StoredMarker};
     use futures_util::StreamExt;
     use log::{Basis, HeaderTimes};
     use protocol::batch::Parts;
@@ -168,6 +170,8 @@ mod tests {
     async fn deleted_batches_arrive_whole_and_before_the_answer() {
         let sequence =
             Sequence { producer: 7, epoch: 1, first: 2, last: 3, max_timestamp: 4, is_append_time: true, checksum: 8 };
+        let marker = Marker { producer: 7, epoch: 2, coordinator_epoch: 6, commit: true };
+        let last = Some(StoredMarker { marker, base: 3, end: 4 });
         let push = PushedBatches {
             leader_epoch: LeaderEpoch(1),
             base: 9,
@@ -181,6 +185,7 @@ mod tests {
             deleted: broker_replica::input::Deleted {
                 batches: vec![StoredBatch { sequence, base: 5, end: 7 }],
                 epochs: vec![log::EpochStart { epoch: 1, start: 4 }],
+                transactions: vec![TransactionalProducer { producer: 7, epoch: 1, open: Some(5), last }],
             },
         };
         let stream = FollowerStream::new(7, BrokerId(2), BrokerEpoch(1), 0);

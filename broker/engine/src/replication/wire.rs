@@ -15,8 +15,10 @@ use transport::bulk::SplitLeaderMessage;
 use crate::partition::io::PushedBatches;
 use crate::partition::markers;
 use broker_replica::input::{BatchSpan, Deleted, FollowerLog, Input, PushNotes, Pushed, SubscriptionId, ToFollower};
-use broker_replica::limits::{PRODUCER_BATCHES, PRODUCERS_MAX};
+use broker_replica::limits::{OPEN_TRANSACTIONS_MAX, PRODUCER_BATCHES, PRODUCERS_MAX, TRANSACTIONAL_PRODUCERS_MAX};
+use broker_replica::producers::deleted::TransactionalProducer;
 use broker_replica::producers::{Sequence, StoredBatch};
+use broker_replica::transactions::{Marker, StoredMarker};
 
 /// A follower's half of the handshake, from the broker and registration that its stream named.
 pub fn subscribe(message: &wire::Subscribe, follower: BrokerId, broker_epoch: BrokerEpoch) -> FollowerLog {
@@ -87,6 +89,37 @@ fn deleted_message(batch: &StoredBatch) -> wire::DeletedBatch {
         checksum: batch.sequence.checksum,
         base_offset: batch.base,
         end_offset: batch.end,
+    }
+}
+
+/// None: no log can have such a producer.
+fn transactional_producer(message: &wire::TransactionalProducer) -> Option<TransactionalProducer> {
+    let producer = message.producer_id;
+    let last = match &message.last_marker {
+        Some(last) if last.base_offset >= last.end_offset => return None,
+        Some(last) => {
+            let epoch = last.producer_epoch.try_into().ok()?;
+            let marker = Marker { producer, epoch, coordinator_epoch: last.coordinator_epoch, commit: last.commit };
+            Some(StoredMarker { marker, base: last.base_offset, end: last.end_offset })
+        }
+        None => None,
+    };
+    let epoch = message.producer_epoch.try_into().ok()?;
+    Some(TransactionalProducer { producer, epoch, open: message.open_from, last })
+}
+
+fn transactional_producer_message(known: &TransactionalProducer) -> wire::TransactionalProducer {
+    wire::TransactionalProducer {
+        producer_id: known.producer,
+        producer_epoch: known.epoch.into(),
+        open_from: known.open,
+        last_marker: known.last.map(|StoredMarker { marker, base, end }| wire::DeletedMarker {
+            producer_epoch: marker.epoch.into(),
+            coordinator_epoch: marker.coordinator_epoch,
+            commit: marker.commit,
+            base_offset: base,
+            end_offset: end,
+        }),
     }
 }
 
@@ -195,6 +228,7 @@ pub(super) fn push_message(subscription: SubscriptionId, push: &PushedBatches) -
             .iter()
             .map(|it| wire::EpochStart { epoch: it.epoch, start_offset: it.start })
             .collect(),
+        deleted_transactions: push.deleted.transactions.iter().map(transactional_producer_message).collect(),
         batches,
     };
     SplitLeaderMessage { message: Message::Push(push), rest }
@@ -270,6 +304,12 @@ fn push(message: wire::Push, rest: Bytes) -> PushedBatches {
                 .deleted_epochs
                 .iter()
                 .map(|it| EpochStart { epoch: it.epoch, start: it.start_offset })
+                .collect(),
+            transactions: message
+                .deleted_transactions
+                .iter()
+                .filter_map(transactional_producer)
+                .take(TRANSACTIONAL_PRODUCERS_MAX + OPEN_TRANSACTIONS_MAX)
                 .collect(),
         },
     }

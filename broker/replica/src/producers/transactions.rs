@@ -4,6 +4,7 @@
 //! truncated, and their changes are then undone.
 
 use super::aborted::{AbortedIndex, AbortedPage, AbortedTransaction};
+use super::deleted::TransactionalProducer;
 use super::request::Produce;
 use crate::limits::{OPEN_TRANSACTIONS_MAX, TRANSACTIONAL_PRODUCERS_MAX};
 use crate::producers::Verdict;
@@ -11,6 +12,7 @@ use protocol::batch::Header;
 use protocol::error::ErrorCode;
 use protocol::ids::{LeaderEpoch, Millis};
 use serde::{Deserialize, Serialize};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The coordinator epoch of a marker that aborts a restored transaction. No coordinator has it.
@@ -166,8 +168,10 @@ pub enum Ruling {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMarker {
     pub marker: Marker,
-    pub(crate) base: u64,
-    end: u64,
+    /// Its offset.
+    pub base: u64,
+    /// The offset after it.
+    pub end: u64,
 }
 
 /// What is known of a producer.
@@ -249,6 +253,15 @@ impl Transactions {
                 let last = Some(StoredMarker { marker, base, end });
                 self.change(end, marker.producer, Known { epoch, open: None, last, epoch_stayed: false }, ended);
             }
+        }
+    }
+
+    /// Takes over what is known of a producer at the log start, before any batch is appended.
+    pub(super) fn inherit(&mut self, inherited: TransactionalProducer) {
+        let TransactionalProducer { producer, epoch, open, last } = inherited;
+        if let Entry::Vacant(entry) = self.known.entry(producer) {
+            entry.insert(Known { epoch, open, last, epoch_stayed: false });
+            self.unstable.extend(open);
         }
     }
 

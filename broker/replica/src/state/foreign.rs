@@ -236,7 +236,7 @@ impl Leadership {
             (LogOp::ResetForForeign(foreign), &Input::Truncated { start, end }) => {
                 let batches = own.producers.batches_below(start);
                 own.truncate(true, start, end);
-                own.inherit(Deleted { batches, epochs: Vec::new() });
+                own.inherit(Deleted { batches, ..Deleted::default() });
                 return Some(self.append_foreign(foreign, own, effects));
             }
             (LogOp::ResetForForeign(foreign), Input::TruncationFailed) => {

@@ -72,7 +72,7 @@ impl Leadership {
             return refuse(inheritance.id, ErrorCode::DiskFull, effects);
         };
         own.truncate(true, start, end);
-        own.inherit(Deleted { batches: inheritance.batches, epochs: Vec::new() });
+        own.inherit(Deleted { batches: inheritance.batches, ..Deleted::default() });
         self.checks.has_inherited = false;
         let why = ToFollower::BeginAt { leader_epoch: self.epoch(), log_start: start };
         for (follower, subscription) in self.positions.subscriptions().collect::<Vec<_>>() {

@@ -573,7 +573,7 @@ impl Leadership {
             ToFollower::Started { from, .. } => from == own.log.start && own.foreign.has_foreign_epochs(),
             _ => false,
         };
-        if inherits { own.producers.batches_below(own.log.start).len() } else { 0 }
+        if inherits { own.deleted(own.log.start).listed() } else { 0 }
     }
 
     /// Where this log continues the follower's, if it does.

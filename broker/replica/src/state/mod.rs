@@ -38,6 +38,7 @@ pub use transactions::Orphan;
 use crate::effect::{Effect, FatalReason, LogEndReport, ProduceOutcome};
 use crate::input::{Checkpoint, Deleted, Input, Produce, RecoveredLog, RequestId};
 use crate::lease::Now;
+use crate::producers::deleted::TransactionalProducer;
 use crate::producers::{Producers, StoredBatch, Verdict};
 use crate::view::PartitionView;
 use protocol::error::ErrorCode;
@@ -286,6 +287,11 @@ impl Replica {
         }
     }
 
+    /// Likewise, the transactions.
+    pub fn inherited_transactions(&self) -> &[TransactionalProducer] {
+        if let Role::Follower(following) = &self.role { &following.inherited.transactions } else { &[] }
+    }
+
     /// Likewise, the epochs below the new start.
     pub fn inherited_epochs(&self) -> &[log::EpochStart] {
         if let Role::Follower(following) = &self.role { &following.inherited.epochs } else { &[] }
@@ -294,6 +300,11 @@ impl Replica {
     /// What a log that begins at `start` inherits from this one.
     pub fn deleted(&self, start: u64) -> Deleted {
         self.own.deleted(start)
+    }
+
+    /// The part of [`Self::deleted`] that is about transactions.
+    pub fn deleted_transactions(&self, start: u64) -> Vec<TransactionalProducer> {
+        self.own.deleted_transactions(start)
     }
 
     /// Mutable access to the producer state, for the code that stores it or rebuilds it from the log.

@@ -9,6 +9,7 @@ use crate::input::{
     BatchSpan, Checkpoint, Deleted, ForeignBatches, Inheritance, Produce, Pushed, RecoveredLog, SubscriptionId,
 };
 use crate::lease::Now;
+use crate::producers::deleted::TransactionalProducer;
 use crate::producers::transactions::TransactionBatch;
 use crate::producers::{Producers, StoredBatch, Verdict};
 use log::EpochTable;
@@ -106,13 +107,23 @@ impl Own {
     }
 
     pub(super) fn deleted(&self, start: u64) -> Deleted {
-        Deleted { batches: self.producers.batches_below(start), epochs: self.log.epochs.inheritance(start) }
+        Deleted {
+            batches: self.producers.batches_below(start),
+            epochs: self.log.epochs.inheritance(start),
+            transactions: self.deleted_transactions(start),
+        }
+    }
+
+    /// A log with foreign batches hands none on: see [`Self::forget_deleted_transactions`].
+    pub(super) fn deleted_transactions(&self, start: u64) -> Vec<TransactionalProducer> {
+        if self.foreign.has_foreign_epochs() { Vec::new() } else { self.producers.transactions_below(start) }
     }
 
     /// The log was reset, and continues one that has deleted this.
     pub(super) fn inherit(&mut self, deleted: Deleted) {
-        self.producers = Producers::of_deleted(deleted.batches, self.log.start);
-        self.log.epochs = EpochTable::after(&deleted.epochs, self.log.start);
+        let start = self.log.start;
+        self.producers = Producers::of_deleted(deleted.batches, start).with_transactions(deleted.transactions, start);
+        self.log.epochs = EpochTable::after(&deleted.epochs, start);
     }
 
     /// Forgets the producers of batches that came from a backup. A start or a truncation may have derived them from the log again.

@@ -5,6 +5,7 @@ use super::super::markers::{batch_of, step_of};
 use super::super::producers::recover;
 use super::super::set_aside::{acknowledged, dismiss};
 use super::super::unknown_outcomes::UnknownOutcome;
+use super::foreign::numbered;
 use super::*;
 use crate::limits::TRANSACTION_OVERDUE_MS;
 use broker_replica::aborted::AbortedTransaction;
@@ -260,6 +261,43 @@ fn a_lost_marker_is_replaced_while_the_next_transaction_waits_and_never_ends_tha
         trio.settle();
         trio.assert_equal(5);
         assert_eq!(trio.aborted_after_commit(2, true), aborted);
+    }
+}
+
+#[test]
+fn a_replica_that_begins_after_the_records_of_an_open_transaction_ends_it_before_the_next_one() {
+    for loses_power in [false, true] {
+        let mut trio = Trio::new();
+        trio.commit(|view| view.config.replaces_markers = true);
+        let write = |trio: &mut Trio, id: u32, epoch: i16, batch: Bytes| {
+            let asked = trio.with(id, |p, now, _| p.replica().confirmation((7, epoch), true, now));
+            let transaction = TransactionBatch::Records { producer: 7, epoch, confirmation: asked.expect("it leads") };
+            trio.produce_in(id, batch, Acks::All, Some(transaction));
+            trio.settle();
+        };
+        let mut batch = numbered(7, 0);
+        set_transactional(&mut batch, false);
+        write(&mut trio, 1, 0, batch.into());
+        trio.produce(1, "later", 2, Acks::All);
+        trio.wait(100);
+        trio.with(1, |p, now, out| p.step(Input::Retain { upto: 1 }, now, out));
+        trio.settle();
+        trio.replace_disk(3);
+        if loses_power {
+            trio.power_cycle(3);
+        }
+        trio.lead(3);
+        trio.wait(1_000);
+        let stable = |trio: &mut Trio| [1, 2, 3].map(|id| trio.with(id, |p, _, _| p.replica().last_stable_offset()));
+        assert_eq!((trio.log(3).0, stable(&mut trio)), (1, [1; 3]));
+        write(&mut trio, 3, 1, records((7, 1), "next"));
+        assert_eq!(trio.log(3).1, 3, "the next transaction waits");
+        let (open, _) = trio.with(3, |p, _, _| p.open_transactions().next()).expect("it is open");
+        assert_eq!((open.producer, open.epoch, open.first), (7, 0, 0));
+        trio.with(3, |p, now, out| p.replace_marker(&open, Ruling::Abort, now, out));
+        trio.settle();
+        trio.wait(1_000);
+        assert_eq!(stable(&mut trio), [4; 3]);
     }
 }
 

@@ -1,0 +1,117 @@
+//! What deleted records and markers still say about transactions: which are open at the log start, and who is fenced.
+//!
+//! A replica that begins at a log start cannot derive that from its log, so it inherits it. Otherwise it would never replace a lost
+//! marker as the leader, and whoever still has the records would take the producer's next marker for theirs.
+//!
+//! Invariant: whatever is left out is replaced by a committed batch or marker of the same producer at or after the log start.
+
+use super::transactions::StoredMarker;
+use super::{Producers, StoredBatch};
+use serde::{Deserialize, Serialize};
+
+/// What the batches below a log start say about a transactional producer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionalProducer {
+    pub producer: i64,
+    /// Batches of lower epochs are refused.
+    pub epoch: i16,
+    /// First offset of its open transaction.
+    pub open: Option<u64>,
+    pub last: Option<StoredMarker>,
+}
+
+impl Producers {
+    /// What a log that begins at `start` has to know about transactions. Everything below `start` must be committed.
+    pub(crate) fn transactions_below(&self, start: u64) -> Vec<TransactionalProducer> {
+        // Another leader may lack what is not committed, such as a marker.
+        let mut committed = self.transactions.clone();
+        committed.truncate(start);
+        let all = committed.producers().map(|(producer, known)| TransactionalProducer {
+            producer,
+            epoch: known.epoch,
+            open: known.open,
+            last: known.last,
+        });
+        all.filter_map(|known| self.part_below(known, start)).collect()
+    }
+
+    /// Adds what lies below `start` of these to the state from [`Self::of_deleted`].
+    pub fn with_transactions(mut self, all: impl IntoIterator<Item = TransactionalProducer>, start: u64) -> Self {
+        for known in all {
+            if let Some(known) = self.part_below(known, start) {
+                self.transactions.inherit(known);
+            }
+        }
+        self
+    }
+
+    /// An open transaction counts only together with one of its batches, which tells when it has no records left. If none below `start`
+    /// is remembered, it has more batches after that than can be uncommitted.
+    fn part_below(&self, known: TransactionalProducer, start: u64) -> Option<TransactionalProducer> {
+        if known.last.is_some_and(|last| last.end > start) {
+            return None;
+        }
+        let Some(first) = known.open else { return Some(known) };
+        let is_deleted = |batch: &StoredBatch| first <= batch.base && batch.end <= start;
+        if self.known.get(&known.producer).is_some_and(|producer| producer.batches.iter().any(is_deleted)) {
+            return Some(known);
+        }
+        known.last.map(|last| TransactionalProducer { epoch: last.marker.epoch, open: None, ..known })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::producers::transactions::{Marker, TransactionStep};
+    use crate::producers::{Sequence, Verdict};
+    use protocol::error::ErrorCode;
+
+    const ABORT: Marker = Marker { producer: 7, epoch: 1, coordinator_epoch: 5, commit: false };
+
+    /// Producer 7 has records at offset 0, their marker at 1, records at 2 and 3, and their marker at 4.
+    fn log(end: u64, high_watermark: u64) -> Producers {
+        let mut producers = Producers::default();
+        for base in 0..end {
+            let step = if base == 1 || base == 4 {
+                TransactionStep::End(ABORT)
+            } else {
+                let first = producers.batches().len() as i32;
+                let (max_timestamp, is_append_time, checksum) = (5, false, 0);
+                let sequence =
+                    Sequence { producer: 7, epoch: 1, first, last: first, max_timestamp, is_append_time, checksum };
+                producers.found(StoredBatch { sequence, base, end: base + 1 });
+                TransactionStep::Records { producer: 7, epoch: 1 }
+            };
+            producers.transactions.appended(step, base, base + 1);
+        }
+        producers.transactions.committed(high_watermark);
+        producers
+    }
+
+    fn copy(of: &Producers, start: u64) -> Producers {
+        Producers::of_deleted(of.batches_below(start), start).with_transactions(of.transactions_below(start), start)
+    }
+
+    #[test]
+    fn a_transaction_that_is_open_at_the_log_start_is_inherited_until_its_marker_is_committed() {
+        for (end, high_watermark, start, first) in
+            [(4, 4, 2, None), (4, 4, 3, Some(2)), (4, 4, 4, Some(2)), (5, 4, 4, Some(2)), (5, 5, 5, None)]
+        {
+            let copied = copy(&copy(&log(end, high_watermark), start), start);
+            let found = (copied.transactions.first_open(), copied.transactions.last_stable(9));
+            assert_eq!(found, (first, first.unwrap_or(9)), "from {start} to {end}");
+        }
+    }
+
+    #[test]
+    fn a_deleted_marker_still_fences_earlier_coordinators_and_producer_epochs() {
+        for start in [2, 4] {
+            let copied = copy(&log(4, 4), start);
+            let judge = |marker: Marker| copied.transactions.judge_marker(&marker, false, start);
+            assert_eq!(judge(Marker { coordinator_epoch: 4, ..ABORT }), Verdict::Refuse(ErrorCode::StaleCoordinator));
+            assert_eq!(judge(Marker { epoch: 0, ..ABORT }), Verdict::Refuse(ErrorCode::InvalidProducerEpoch));
+            assert_eq!(judge(ABORT), Verdict::Append);
+        }
+    }
+}
