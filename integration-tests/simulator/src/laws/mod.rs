@@ -388,10 +388,7 @@ impl Laws {
                 && !history.is_astray(partition)
             {
                 self.transactions.follow(now, *at, history, &mut self.tally)?;
-                // A process that is killed while it resets a log never learns of the new start.
-                if !partition.log().is_poisoned() {
-                    self.transactions.look(process.who(), partition)?;
-                }
+                self.transactions.look(process.who(), partition, history)?;
             }
         }
         Ok(())

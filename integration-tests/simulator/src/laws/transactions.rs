@@ -96,6 +96,8 @@ pub(crate) struct Transactions {
     partitions: BTreeMap<TopicPartition, Committed>,
     /// High watermarks and last stable offsets of replicas, by process and slot.
     stable: BTreeMap<(BrokerId, TopicPartition), (Who, u32, u64, u64)>,
+    /// Partitions whose logs may have foreign batches.
+    foreign: BTreeSet<TopicPartition>,
     pub(super) once_deleted: BTreeSet<TopicId>,
     /// The process that each answer to `InitProducerId` was for, in the order in which they left the coordinators.
     grants: Vec<TransactionName>,
@@ -118,14 +120,17 @@ pub(crate) struct Transactions {
 
 impl Committed {
     /// The lowest and the highest correct last stable offset of a replica with this high watermark. The lowest counts only
-    /// markers below the high watermark, the highest all committed ones. A replica need not know of a transaction whose records
-    /// are all below its log start, so the highest counts only records from there on.
-    fn stable(&self, start: u64, high_watermark: u64) -> (u64, u64) {
+    /// markers below the high watermark, the highest all committed ones. Readers may go as far as an open transaction's first record
+    /// that is left. One without any keeps them at the log start, unless `may_forget` says so of its producer and first offset.
+    fn stable(&self, start: u64, high_watermark: u64, may_forget: impl Fn(i64, u64) -> bool) -> (u64, u64) {
         let open = self.open.values().map(|open| open.first).min().unwrap_or(u64::MAX).min(high_watermark);
         let later = self.ended.iter().rev().take_while(|(_, end)| *end > high_watermark);
         let least = later.map(|(first, _)| *first).min().unwrap_or(u64::MAX).min(open);
-        let first_left = |open: &Open| open.records.iter().map(|(offset, _)| *offset).find(|offset| *offset >= start);
-        let most = self.open.values().filter_map(first_left).min().unwrap_or(u64::MAX).min(high_watermark);
+        let limit = |(producer, open): (&i64, &Open)| {
+            let first_left = open.records.iter().map(|(offset, _)| *offset).find(|offset| *offset >= start);
+            first_left.or_else(|| (!may_forget(*producer, open.first)).then_some(start))
+        };
+        let most = self.open.iter().filter_map(limit).min().unwrap_or(u64::MAX).min(high_watermark);
         (least.max(start), most.max(start))
     }
 
@@ -470,8 +475,15 @@ impl Transactions {
     }
 
     /// Looks at the last stable offset of a replica.
-    pub(super) fn look(&mut self, who: Who, partition: &Partition) -> Result<(), String> {
+    pub(super) fn look(&mut self, who: Who, partition: &Partition, history: &History) -> Result<(), String> {
         let (at, slot, replica) = (partition.at(), partition.instance().slot, partition.replica());
+        self.foreign.extend(replica.foreign().has_foreign_epochs().then_some(at));
+        // If a cut or a reset fails halfway, the replica never learns of it, and the log no longer tells whether the replica is astray.
+        let is_poisoned = partition.log().is_poisoned();
+        if is_poisoned && history.fork.is_some() && !self.stable.contains_key(&(who.id, at)) {
+            return Ok(());
+        }
+        let start = if is_poisoned { replica.wire_state().log_start } else { partition.log().start_offset() };
         if replica.lacks_producers() {
             let what = || format!("{at}: broker {} has a last stable offset without its transactions", who.id);
             return holds(Law::StableOffsetIsRight, replica.wire_state().last_stable.is_none(), what);
@@ -486,7 +498,11 @@ impl Transactions {
         holds(Law::StableOffsetIsRight, found >= before, what)?;
 
         let Some(known) = self.partitions.get(&at) else { return Ok(()) };
-        let (least, most) = known.stable(partition.log().start_offset(), high_watermark);
+        let may_forget = |producer: i64, first: u64| {
+            let mut lost = history.lost.iter().filter_map(|batch| Header::parse(batch).ok());
+            self.foreign.contains(&at) || lost.any(|lost| lost.producer_id == producer && lost.base_offset > first)
+        };
+        let (least, most) = known.stable(start, high_watermark, may_forget);
 
         let what =
             || format!("{at}: the last stable offset of broker {} is {found}, right is {least} to {most}", who.id);
