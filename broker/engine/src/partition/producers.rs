@@ -247,14 +247,13 @@ fn read_behind(log: &Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) 
 fn replay(log: &Log, mut producers: Producers, from: u64, earliest: u64) -> Result<Producers, LogError> {
     log.headers_and_controls(from..log.end_offset(), |header, control| {
         let (base, end) = (header.base_offset, header.next_offset());
+        if let Some(step) = markers::step_of(header, control) {
+            producers.found_step(step, base, end, log.start_offset());
+            // Records this old are hardly ever truncated. If they are, the log is read again.
+            producers.transactions_mut().committed(earliest);
+        }
         if let Some(sequence) = Sequence::of(header) {
             producers.found(StoredBatch { sequence, base, end });
-        }
-        if let Some(step) = markers::step_of(header, control) {
-            let transactions = producers.transactions_mut();
-            transactions.appended(step, base, end);
-            // Records this old are hardly ever truncated. If they are, the log is read again.
-            transactions.committed(earliest);
         }
     })?;
     Ok(producers)

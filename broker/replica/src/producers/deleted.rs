@@ -5,7 +5,7 @@
 //!
 //! Invariant: whatever is left out is replaced by a committed batch or marker of the same producer at or after the log start.
 
-use super::transactions::StoredMarker;
+use super::transactions::{StoredMarker, TransactionStep};
 use super::{Producers, StoredBatch};
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +45,24 @@ impl Producers {
         self
     }
 
+    /// Adds the step of a batch that is found in a log that begins at `start`. Call it before [`Self::found`].
+    ///
+    /// The stored state may have an open transaction that was forgotten when its last record was deleted, and the batch may belong to the
+    /// next one. So it begins with this batch, which is also right if it is the same, because it has no earlier records left.
+    pub fn found_step(&mut self, step: TransactionStep, base: u64, end: u64, start: u64) {
+        match step {
+            TransactionStep::Records { producer, epoch } if self.is_open_without_records(producer, start) => {
+                self.transactions.begin_again(producer, epoch, base, end);
+            }
+            _ => self.transactions.appended(step, base, end),
+        }
+    }
+
+    fn is_open_without_records(&self, producer: i64, start: u64) -> bool {
+        self.transactions.open_of(producer).is_some_and(|(first, _)| first < start)
+            && self.end_of(producer).is_some_and(|end| end <= start)
+    }
+
     /// An open transaction counts only together with one of its batches, which tells when it has no records left. If none below `start`
     /// is remembered, it has more batches after that than can be uncommitted.
     fn part_below(&self, known: TransactionalProducer, start: u64) -> Option<TransactionalProducer> {
@@ -63,7 +81,7 @@ impl Producers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::producers::transactions::{Marker, TransactionStep};
+    use crate::producers::transactions::Marker;
     use crate::producers::{Sequence, Verdict};
     use protocol::error::ErrorCode;
 
@@ -101,6 +119,18 @@ mod tests {
             let copied = copy(&copy(&log(end, high_watermark), start), start);
             let found = (copied.transactions.first_open(), copied.transactions.last_stable(9));
             assert_eq!(found, (first, first.unwrap_or(9)), "from {start} to {end}");
+        }
+    }
+
+    #[test]
+    fn a_transaction_without_records_begins_again_with_the_next_batch_that_is_found_unless_that_is_truncated() {
+        for (start, end, first) in [(3, 6, 2), (4, 6, 5), (4, 5, 2)] {
+            let mut producers = log(4, 4);
+            producers.found_step(TransactionStep::Records { producer: 7, epoch: 1 }, 5, 6, start);
+            producers.truncate(end);
+            producers.transactions.committed(end);
+            let found = (producers.transactions.first_open(), producers.transactions.last_stable(9));
+            assert_eq!(found, (Some(first), first), "from {start} to {end}");
         }
     }
 

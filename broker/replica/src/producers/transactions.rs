@@ -265,6 +265,13 @@ impl Transactions {
         }
     }
 
+    /// Lets a producer's open transaction begin with this batch. Its former beginning counts until the batch is committed.
+    pub(super) fn begin_again(&mut self, producer: i64, epoch: i16, base: u64, end: u64) {
+        let Some((first, &known)) = self.open_of(producer) else { return };
+        self.unstable.insert(base);
+        self.change(end, producer, Known { epoch, open: Some(base), ..known }, Some(first));
+    }
+
     /// This replica leads, and has appended a marker that has the same epoch as the records of its transaction.
     pub(crate) fn epoch_stayed(&mut self, producer: i64) {
         if let Some(known) = self.known.get_mut(&producer) {

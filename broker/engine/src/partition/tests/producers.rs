@@ -580,6 +580,22 @@ fn batches_stay_until_their_producers_are_durable_and_a_log_that_has_lost_those_
 }
 
 #[test]
+fn a_start_does_not_join_a_forgotten_transaction_to_the_next_one() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[in_transaction(0, 7, 0), plain(1, 1, 10)]);
+    trio.with(1, |p, now, out| p.step(Input::Retain { upto: 1 }, now, out));
+    trio.settle();
+    trio.link(|link| link.state = LinkState::Owning);
+    trio.write(1, 7, "own");
+    trio.settle();
+    for id in 1..=3 {
+        let mut found = trio.with(id, |p, _, _| recover(&mut p.log, AT)).expect("a sound disk");
+        found.transactions_mut().committed(4);
+        assert_eq!(found.transactions().last_stable(4), 2, "broker {id}");
+    }
+}
+
+#[test]
 fn a_former_mirror_tells_which_transactions_were_committed_and_which_offsets_it_has_aborted() {
     let mut trio = Trio::mirror();
     trio.copy(&[in_transaction(0, 8, 0), marker(1, 8, true), in_transaction(2, 9, 0)]);
