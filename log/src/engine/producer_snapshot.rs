@@ -86,6 +86,12 @@ impl Log {
         StateFile::new(self.storage.clone(), self.page(name)).read()
     }
 
+    /// Durably removes what [`Log::store_durable_page`] has stored, if anything. The log's directory must exist.
+    pub fn remove_durable_page(&self, name: &str) -> Result<(), LogError> {
+        self.shared.check()?;
+        self.shared.guard(StateFile::new(self.storage.clone(), self.page(name)).delete())
+    }
+
     /// Removes a page of the snapshot, if there is one of that name. It may come back after a power failure.
     pub fn remove_snapshot_page(&self, name: &str) -> Result<(), LogError> {
         self.shared.check()?;

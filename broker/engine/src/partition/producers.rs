@@ -140,6 +140,16 @@ impl ProducerSnapshot {
         let has_markers = self.end >= log.forgotten() || !self.producers.transactions().are_open();
         is_within && epoch_before(log, self.end) == self.epoch && has_markers
     }
+
+    /// Whether it is of a log without epochs that has inherited other producers since. Only their page is durable.
+    fn is_outranked(&self, log: &Log) -> Result<bool, LogError> {
+        if self.end == 0 || self.epoch.is_some() {
+            return Ok(false);
+        }
+        let inherited = known_at_start(log)?;
+        let differs = self.producers.transactions().producers().ne(inherited.transactions().producers());
+        Ok(differs || self.producers.is_behind(&inherited))
+    }
 }
 
 fn snapshot_of(log: &Log, at: TopicPartition, producers: &Producers) -> Vec<u8> {
@@ -168,12 +178,7 @@ pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, Lo
     }
     let saved = snapshot.and_then(|snapshot| ProducerSnapshot::decode(at, &snapshot)).filter(|saved| saved.is_of(log));
     let saved = match saved {
-        // A log without epochs may have inherited producers since, and only their page is durable.
-        Some(ProducerSnapshot { end: 1.., epoch: None, ref producers })
-            if producers.is_behind(&known_at_start(log)?) =>
-        {
-            None
-        }
+        Some(ref saved) if saved.is_outranked(log)? => None,
         other => other,
     };
     let found = match read(log, at, saved.as_ref()) {
@@ -269,7 +274,9 @@ fn known_before(
     let copies = load_copies(log)?;
     let copies = copies.iter().filter_map(|copy| ProducerSnapshot::decode(at, copy)).filter(|copy| copy.is_of(log));
     let newest = saved.cloned().into_iter().chain(copies).max_by_key(|saved| saved.end);
-    if let Some(newest) = newest {
+    if let Some(newest) = newest
+        && !newest.is_outranked(log)?
+    {
         return Ok((newest.producers, newest.end));
     }
     if earliest > log.start_offset() {
@@ -431,7 +438,9 @@ impl Partition {
     pub(super) fn save_inherited(&mut self, start: u64) -> Result<(), LogError> {
         let (batches, transactions) = (self.replica.inherited(), self.replica.inherited_transactions());
         if batches.is_empty() && transactions.is_empty() {
-            return Ok(());
+            // The page may be of another history, and would count for any log start up to its own.
+            let is_outdated = self.log.has_producer_snapshot() && !self.replica.keeps_history();
+            return if is_outdated { self.log.remove_durable_page(DELETED_PAGE) } else { Ok(()) };
         }
         let page = encode_deleted(start, batches, transactions);
         self.store_deleted(&page)
@@ -626,6 +635,16 @@ mod tests {
             let found = known_at_start(&log).expect("a sound disk");
             assert_eq!((found.batches(), found.transactions().are_open()), (vec![row()], is_open));
         }
+    }
+
+    #[test]
+    fn a_snapshot_or_copy_of_an_earlier_inheritance_opens_no_transaction() {
+        let mut log = torn(false);
+        log.reset(9).expect("a sound disk");
+        let earlier = encode(at(0), 9, None, &Producers::of_deleted([row()], 9).with_transactions([open_at_row()], 9));
+        log.store_producer_snapshot(&earlier).expect("there is room");
+        log.store_snapshot_page(&copy_name(0), &earlier).expect("there is room");
+        assert!(!recover(&mut log, at(0)).expect("a sound disk").transactions().are_open());
     }
 
     #[test]

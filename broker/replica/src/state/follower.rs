@@ -40,8 +40,10 @@ pub(super) struct Following {
     lags_from: Millis,
     /// The last ping of the current subscription.
     ping: u64,
-    /// The leader lacks committed records of this log, and the current subscription only asks from where on.
+    /// The leader lacks committed records of this log, or may, and the current subscription only asks from where on.
     is_overruled: bool,
+    /// What lies below the log start is known to be this leader's history.
+    shares_past: bool,
     /// What to remember if this subscription ends in a reset: see [`Input::Deleted`].
     pub(super) inherited: Deleted,
 }
@@ -59,6 +61,7 @@ impl Following {
             lags_from: 0,
             ping: 0,
             is_overruled: false,
+            shares_past: false,
             inherited,
         };
         following.subscribe(own, effects);
@@ -105,8 +108,22 @@ impl Following {
     }
 
     fn subscribe(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
+        if let Some(epoch) = self.doubtful_past(own) {
+            return self.ask_for_end_of(epoch, own, effects);
+        }
         let log = self.next_subscription(own);
         self.send(ToLeader::Subscribe(log), effects);
+    }
+
+    /// The last epoch that an empty log has inherited, if the leader may lack its records. Any leader would continue such a log, which
+    /// would then keep the producers and transactions of another history. Members of the ISR and ELR have been compared since.
+    fn doubtful_past(&self, own: &Own) -> Option<LeaderEpoch> {
+        if self.shares_past || own.log.last_epoch().is_some() || own.foreign.has_foreign_epochs() || self.is_member(own)
+        {
+            return None;
+        }
+        let last = LeaderEpoch(own.log.epochs.history_below(own.log.start).last()?.epoch);
+        (self.view.predates_unclean(last) || self.view.may_lack(last)).then_some(last)
     }
 
     fn next_subscription(&mut self, own: &mut Own) -> FollowerLog {
@@ -285,6 +302,14 @@ impl Following {
 
     /// Removes what the leader lacks. `theirs` is the end of the last record that both logs may share.
     fn diverged(&mut self, theirs: EpochEnd, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
+        if let Some(past) = self.doubtful_past(own) {
+            if theirs.epoch != Some(past.0) || theirs.end < own.log.start {
+                return self.truncate(0, true, own, now, effects);
+            }
+            self.shares_past = true;
+            self.subscribe(own, effects);
+            return None;
+        }
         let (start, to) = (own.log.start, own.log.epochs.truncation_point(theirs, own.log.end));
         if to >= own.log.end {
             self.give_up(now, effects);
@@ -302,6 +327,10 @@ impl Following {
         }
         let loses_latest_values = self.view.config.compacts && (start..own.high_watermark.get()).contains(&to);
         if !loses_snapshot && !loses_latest_values {
+            if to < start {
+                // The leader sends nothing about the records below `to`, which both logs have had.
+                self.inherited = own.deleted(to);
+            }
             return self.truncate(to, to < start, own, now, effects);
         }
         if self.is_member(own) {
@@ -407,6 +436,7 @@ impl Following {
     }
 
     pub(super) fn truncation_done(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
+        self.shares_past = true;
         if !self.inherited.is_empty() && own.log.start == own.log.end {
             own.inherit(std::mem::take(&mut self.inherited));
         }

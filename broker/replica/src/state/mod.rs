@@ -292,7 +292,12 @@ impl Replica {
         if let Role::Follower(following) = &self.role { &following.inherited.transactions } else { &[] }
     }
 
-    /// Likewise, the epochs below the new start.
+    /// Whether the reset that is under way only lets an empty log begin with a batch that reaches below its start.
+    pub fn keeps_history(&self) -> bool {
+        matches!(self.outstanding, Some(LogOp::ResetForPush(_) | LogOp::ResetForForeign(_)))
+    }
+
+    /// The epochs below the new start, to remember after the reset.
     pub fn inherited_epochs(&self) -> &[log::EpochStart] {
         if let Role::Follower(following) = &self.role { &following.inherited.epochs } else { &[] }
     }

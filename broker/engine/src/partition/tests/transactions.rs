@@ -2,7 +2,7 @@
 //! knows what the batches in its log say.
 
 use super::super::markers::{batch_of, step_of};
-use super::super::producers::recover;
+use super::super::producers::{DELETED_PAGE, recover};
 use super::super::set_aside::{acknowledged, dismiss};
 use super::super::unknown_outcomes::UnknownOutcome;
 use super::foreign::numbered;
@@ -298,6 +298,85 @@ fn a_replica_that_begins_after_the_records_of_an_open_transaction_ends_it_before
         trio.settle();
         trio.wait(1_000);
         assert_eq!(stable(&mut trio), [4; 3]);
+    }
+}
+
+impl Trio {
+    /// Producer 7 opens a transaction with one record, which two others follow.
+    fn open_numbered(&mut self, leader: u32) {
+        let mut batch = numbered(7, 0);
+        set_transactional(&mut batch, false);
+        let asked = self.with(leader, |p, now, _| p.replica().confirmation((7, 0), true, now));
+        let transaction = TransactionBatch::Records { producer: 7, epoch: 0, confirmation: asked.expect("it leads") };
+        self.produce_in(leader, batch.into(), Acks::All, Some(transaction));
+        self.produce(leader, "later", 2, Acks::All);
+        self.settle();
+    }
+
+    fn delete_below(&mut self, leader: u32, upto: u64) {
+        self.with(leader, |p, now, out| p.step(Input::Retain { upto }, now, out));
+        self.settle();
+    }
+
+    /// Elects the broker that was cut off, and lets the others catch up with it.
+    fn fall_back_to(&mut self, id: u32) {
+        self.commit(|view| {
+            (view.leader, view.leader_epoch) = (Some(BrokerId(id)), view.leader_epoch.next());
+            (view.isr, view.unclean.epoch) = ([BrokerId(id)].into(), Some(view.leader_epoch));
+        });
+        self.reconnect();
+        (0..3).for_each(|_| self.wait(1_000));
+    }
+
+    fn have_open_transactions(&mut self) -> [bool; 3] {
+        [1, 2, 3].map(|id| self.with(id, |p, _, _| p.replica().producers().transactions().are_open()))
+    }
+}
+
+#[test]
+fn an_empty_replica_drops_what_it_has_inherited_from_a_history_that_was_given_up() {
+    for loses_power in [false, true] {
+        let mut trio = Trio::new();
+        trio.cut_off = [BrokerId(1)].into();
+        trio.produce(1, "nobody else has these", 4, Acks::All);
+        trio.settle();
+        trio.lead(2);
+        trio.put_to_sleep(1);
+        trio.settle();
+        trio.open_numbered(2);
+        trio.delete_below(2, 3);
+        trio.replace_disk(3);
+        if loses_power {
+            trio.power_cycle(3);
+        }
+        assert_eq!((trio.log(3).0, trio.have_open_transactions()), (3, [false, true, true]));
+        trio.fall_back_to(1);
+        trio.assert_equal(4);
+        assert_eq!(trio.have_open_transactions(), [false; 3]);
+        for id in [2, 3] {
+            let page = trio.with(id, |p, _, _| p.log.load_durable_page(DELETED_PAGE)).expect("a sound disk");
+            assert!(page.is_none(), "broker {id}");
+        }
+    }
+}
+
+#[test]
+fn a_replica_keeps_the_open_transactions_of_the_history_that_it_shares_with_an_unclean_leader() {
+    // Broker 3 has inherited the whole history, or has deleted more than the new leader ever had.
+    for start in [3, 5] {
+        let mut trio = Trio::new();
+        trio.open_numbered(1);
+        trio.put_to_sleep(2);
+        if start == 5 {
+            trio.produce(1, "lost", 2, Acks::All);
+            trio.settle();
+        }
+        trio.delete_below(1, start);
+        if start == 3 {
+            trio.replace_disk(3);
+        }
+        trio.fall_back_to(2);
+        assert_eq!((trio.log(3).0, trio.have_open_transactions()), (3, [true; 3]), "from {start}");
     }
 }
 
