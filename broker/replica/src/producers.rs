@@ -211,8 +211,14 @@ impl Producers {
     pub fn batches_below(&self, offset: u64) -> Vec<StoredBatch> {
         let below = self.known.values().map(|known| known.batches.iter().rev().filter(|batch| batch.end <= offset));
         let mut batches: Vec<_> = below.flat_map(|newest| newest.take(PRODUCER_BATCHES)).copied().collect();
+        let surplus = batches.len().saturating_sub(PRODUCERS_MAX * PRODUCER_BATCHES);
+        if surplus > 0 {
+            // An open transaction is inherited only together with a batch, however old that is.
+            batches.sort_by_cached_key(|batch| (self.transactions.is_open(batch.sequence.producer), batch.base));
+            batches.drain(..surplus);
+        }
         batches.sort_unstable_by_key(|batch| batch.base);
-        batches.split_off(batches.len().saturating_sub(PRODUCERS_MAX * PRODUCER_BATCHES))
+        batches
     }
 
     /// Adds a batch that is found in the log when that is opened. Call it for each, in order.

@@ -22,10 +22,11 @@ pub struct TransactionalProducer {
 
 impl Producers {
     /// What a log that begins at `start` has to know about transactions. Everything below `start` must be committed.
-    pub(crate) fn transactions_below(&self, start: u64) -> Vec<TransactionalProducer> {
-        // Another leader may lack what is not committed, such as a marker.
+    /// Compaction may have removed markers below `forgotten`.
+    pub(crate) fn transactions_below(&self, start: u64, forgotten: u64) -> Vec<TransactionalProducer> {
+        // Another leader may lack what is not committed, such as a marker. After a restart, one that is gone may not look committed yet.
         let mut committed = self.transactions.clone();
-        committed.truncate(start);
+        committed.truncate(start.max(forgotten));
         let all = committed.producers().map(|(producer, known)| TransactionalProducer {
             producer,
             epoch: known.epoch,
@@ -81,6 +82,7 @@ impl Producers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::{PRODUCER_BATCHES, PRODUCERS_MAX};
     use crate::producers::transactions::Marker;
     use crate::producers::{Sequence, Verdict};
     use protocol::error::ErrorCode;
@@ -108,7 +110,7 @@ mod tests {
     }
 
     fn copy(of: &Producers, start: u64) -> Producers {
-        Producers::of_deleted(of.batches_below(start), start).with_transactions(of.transactions_below(start), start)
+        Producers::of_deleted(of.batches_below(start), start).with_transactions(of.transactions_below(start, 0), start)
     }
 
     #[test]
@@ -132,6 +134,23 @@ mod tests {
             let found = (producers.transactions.first_open(), producers.transactions.last_stable(9));
             assert_eq!(found, (Some(first), first), "from {start} to {end}");
         }
+    }
+
+    #[test]
+    fn a_transaction_is_not_inherited_if_compaction_may_have_removed_its_marker() {
+        assert_eq!([4, 5].map(|forgotten| log(5, 4).transactions_below(4, forgotten).len()), [1, 0]);
+    }
+
+    #[test]
+    fn an_open_transaction_is_inherited_however_many_deleted_batches_came_after_it() {
+        let mut producers = log(4, 4);
+        let (sequence, mut end) = (producers.batches()[0].sequence, 4);
+        for number in 0..PRODUCERS_MAX * PRODUCER_BATCHES {
+            let sequence = Sequence { producer: (8 + number / PRODUCER_BATCHES) as i64, ..sequence };
+            producers.found(StoredBatch { sequence, base: end, end: end + 1 });
+            end += 1;
+        }
+        assert_eq!(copy(&producers, end).transactions.first_open(), Some(2));
     }
 
     #[test]

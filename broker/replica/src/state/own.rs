@@ -116,7 +116,11 @@ impl Own {
 
     /// A log with foreign batches hands none on: see [`Self::forget_deleted_transactions`].
     pub(super) fn deleted_transactions(&self, start: u64) -> Vec<TransactionalProducer> {
-        if self.foreign.has_foreign_epochs() { Vec::new() } else { self.producers.transactions_below(start) }
+        if self.foreign.has_foreign_epochs() {
+            Vec::new()
+        } else {
+            self.producers.transactions_below(start, self.log.forgotten)
+        }
     }
 
     /// The log was reset, and continues one that has deleted this.
