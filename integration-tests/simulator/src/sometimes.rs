@@ -159,6 +159,8 @@ planted::listed! {
         FormerProducerWrote,
         EndWithSharedEpochDelayed,
         AdditionDelayed,
+        /// Offsets that their producer had given up were verified, and then refused for their connection.
+        LateOffsetsRefused,
         TransactionalIdExpired,
         /// A member found no offset where its group had one.
         OffsetExpired,

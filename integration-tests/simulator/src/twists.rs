@@ -90,6 +90,10 @@ planted::listed! {
         ShortExpiry,
         /// Adds `RulesBroken`, and batches of transactions break those rules too.
         TransactionsBreakRules,
+        /// A transaction's offsets arrive after their producer has repeated them or aborted, often during a later transaction.
+        LateOffsets,
+        /// Adds `ProducersRace` and `LateOffsets`, and producers send version 0 or 1 of EndTxn and TxnOffsetCommit.
+        OldClients,
     }
 }
 
@@ -125,6 +129,7 @@ impl Twist {
             }
             Self::HastyRecoveries => plan.recovery_percent = plan.recovery_percent.max(25),
             Self::TransactionsBreakRules => _ = plan.twists.insert(Self::RulesBroken),
+            Self::OldClients => plan.twists.extend([Self::ProducersRace, Self::LateOffsets]),
             Self::LargeCluster => enlarge(plan),
             Self::RulesBroken => plan.buggify |= Point::PipelinedBatches.bit(),
             Self::TwoRegions => {

@@ -2,9 +2,10 @@
 //! protocol. This file carries their requests to leaders and coordinators, and tells the laws about the answers.
 //!
 //! Each producer has one request in flight. Where a broker may have forwarded a request, it can arrive after the producer has
-//! given up on it. So can one that adds to a transaction, or ends it.
+//! given up on it. So can one that adds to a transaction, has its offsets, or ends it.
 
 mod inputs;
+mod late_offsets;
 mod offsets;
 mod rules;
 pub(super) mod worker;
@@ -28,7 +29,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use std::collections::{BTreeMap, VecDeque};
 use transactions::{OUTDATED_CONNECTION, Partition};
-use worker::{Call, News, Piece, Says, Step, Worker};
+use worker::{Call, News, Piece, Says, Software, Step, Worker};
 
 /// How long a transaction may be open, ms.
 const TIMEOUT_MS: Millis = 4_000;
@@ -52,6 +53,8 @@ pub(super) struct Workers {
     /// The calls that concern a second offset, with its topic.
     second_topics: BTreeMap<u64, TopicId>,
     rules: rules::Rules,
+    /// By call.
+    late_offsets: BTreeMap<u64, late_offsets::LateOffsets>,
     /// How many transactions of each id were committed.
     pub(super) committed: BTreeMap<usize, u64>,
 }
@@ -65,6 +68,7 @@ impl Workers {
     /// Whether somebody still waits for this call.
     pub(super) fn wait_for(&self, worker: u64, call: u64) -> bool {
         self.all.get(&worker).and_then(|worker| worker.call).is_some_and(|open| open.number == call)
+            || self.late_offsets.contains_key(&call)
     }
 }
 
@@ -133,7 +137,11 @@ impl World {
         self.work.begun += 1;
         let (worker, bumps_epoch) = (self.work.begun, id == 0 || self.rng.chance(60));
         let name = TransactionName { number: 0, id, worker };
-        self.work.all.insert(worker, Worker::new(name, name_of(id), bumps_epoch, reads));
+        let mut begun = Worker::new(name, name_of(id), bumps_epoch, reads);
+        if id > 0 && self.twists(Twist::OldClients, 70) {
+            (begun.software, begun.bumps_epoch) = (*self.rng.one_of(&[Software::Librdkafka, Software::KafkaJs]), false);
+        }
+        self.work.all.insert(worker, begun);
         self.after(1, Event::Worker(worker));
     }
 
@@ -176,6 +184,9 @@ impl World {
 
     /// Sends a producer's next request.
     fn worker_speaks(&mut self, number: u64) -> Result<(), String> {
+        if self.release_late_offsets(number) {
+            return Ok(());
+        }
         let Some(worker) = self.work.all.get(&number) else { return Ok(()) };
         let (id, name, step) = (worker.id.clone(), worker.name, worker.step);
         let group = worker.group_id();
@@ -190,7 +201,7 @@ impl World {
             self.laws.observe(self.now, &told)?;
         }
         let may_come_late = worker.may_come_late() || matches!(step, Step::Write(_));
-        let is_late = self.comes_late(step, may_come_late);
+        let is_late = self.comes_late(number, step, may_come_late);
         let to = self.whom_it_asks(number, &says);
         self.next_op += 1;
         let call = self.next_op;
@@ -237,14 +248,14 @@ impl World {
                 ToBroker::AskTransactions(Box::new(Question { asks, call, name: id, client: client(version), request }))
             }
         };
-        self.to_broker(broker, life, delay, message);
+        self.send_for_worker(number, (broker, life), delay, message);
         Ok(())
     }
 
-    fn comes_late(&mut self, step: Step, may_come_late: bool) -> bool {
+    fn comes_late(&mut self, number: u64, step: Step, may_come_late: bool) -> bool {
         let (is_late, scene) = match step {
             _ if may_come_late => return self.faults && self.rng.chance(2),
-            Step::End => (self.twists(Twist::ProducersRace, 20), Sometimes::EndWithSharedEpochDelayed),
+            Step::End => (self.delays(number, Twist::ProducersRace, 20), Sometimes::EndWithSharedEpochDelayed),
             Step::Add => (self.twists(Twist::LateAdditions, 15), Sometimes::AdditionDelayed),
             _ => return false,
         };
@@ -252,10 +263,17 @@ impl World {
         is_late
     }
 
+    /// Draws whether a twist delays a producer's offsets or the end of its transaction. Nothing is promised for those of KafkaJS.
+    fn delays(&mut self, number: u64, twist: Twist, percent: u64) -> bool {
+        self.work.all.get(&number).is_some_and(|it| it.software != Software::KafkaJs) && self.twists(twist, percent)
+    }
+
     /// Opens one if the producer has none to this broker.
     fn connection_of(&mut self, number: u64, to: (BrokerId, u64)) -> Option<ConnectionId> {
         let new = ConnectionId::new(self.nodes.get(&to.0)?.clock.shows(self.now), 0);
-        Some(*self.work.all.get_mut(&number)?.connections.entry(to).or_insert(new))
+        let worker = self.work.all.get_mut(&number)?;
+        let is_known_to_retry = worker.software == Software::Librdkafka;
+        Some(*worker.connections.entry(to).or_insert(ConnectionId { is_known_to_retry, ..new }))
     }
 
     /// The broker that a question goes to, as some broker's image has it, which may be old. A frozen broker tells nobody what its
@@ -286,6 +304,9 @@ impl World {
     pub(super) fn worker_answered(&mut self, worker: u64, call: u64, heard: Heard) {
         if self.outside.is_some() {
             return self.send_out(Outbound::Application(call, heard));
+        }
+        if self.work.late_offsets.contains_key(&call) {
+            return self.late_offsets_answered(call, &heard);
         }
         if let Heard::Transactions(Ok(transactions::Response::InitProducerId(granted))) = &heard
             && let Some(name) = self.work.all.get(&worker).map(|worker| worker.name).filter(|_| granted.error_code == 0)

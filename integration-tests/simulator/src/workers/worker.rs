@@ -34,6 +34,16 @@ pub(crate) enum Piece {
     Offset,
 }
 
+/// The client library, as far as brokers treat one differently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Software {
+    Current,
+    /// Sends old versions, and is known to repeat a refused request on a new connection.
+    Librdkafka,
+    /// Sends old versions, and is not known to do that.
+    KafkaJs,
+}
+
 /// What it does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -89,6 +99,7 @@ pub(crate) struct Worker {
     pub(crate) id: String,
     /// Whether it follows `transaction.version` 2.
     pub(super) bumps_epoch: bool,
+    pub(super) software: Software,
     me: Option<(i64, i16)>,
     pub(crate) step: Step,
     pub(super) pieces: VecDeque<Piece>,
@@ -101,6 +112,8 @@ pub(crate) struct Worker {
     tries: u32,
     /// A batch that it has given up may come late, so that it needs a new epoch.
     begins_anew: bool,
+    /// If its call gets no answer, it aborts without asking for a new epoch.
+    pub(super) aborts_without_answer: bool,
     pub(super) call: Option<Call>,
     /// To each life of a broker.
     pub(super) connections: BTreeMap<(BrokerId, u64), ConnectionId>,
@@ -124,6 +137,7 @@ impl Worker {
             name,
             id,
             bumps_epoch,
+            software: Software::Current,
             me: None,
             step: Step::Begin,
             pieces: VecDeque::new(),
@@ -133,6 +147,7 @@ impl Worker {
             sequences: BTreeMap::new(),
             tries: 0,
             begins_anew: false,
+            aborts_without_answer: false,
             call: None,
             connections: BTreeMap::new(),
             coordinators: [None; 2],
@@ -238,17 +253,27 @@ impl Worker {
             }
             (Step::Offset(confirmation), _) => {
                 let request = self.offset_to_commit(producer_id, producer_epoch);
-                let version = if self.bumps_epoch { 5 } else { 4 };
+                // Old versions cannot name a member.
+                let version = self.version(self.serves.is_none());
                 Says::Group(version, groups::Request::CommitInTransaction(request, confirmation))
             }
             // Batches of a transaction that it gives up may be on their way.
             (Step::End, _) if self.added.is_empty() && (self.commits || !self.bumps_epoch) => return None,
             (Step::End, _) => {
                 let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: self.commits };
-                Says::Transactions(if self.bumps_epoch { 5 } else { 4 }, transactions::Request::End(request))
+                Says::Transactions(self.version(true), transactions::Request::End(request))
             }
             (Step::Confirm | Step::Verify(_) | Step::Write(_), _) => return None,
         })
+    }
+
+    /// The version of its EndTxn and TxnOffsetCommit. That of an old client is 0 or 1.
+    fn version(&self, may_be_old: bool) -> i16 {
+        match self.software {
+            Software::Librdkafka | Software::KafkaJs if may_be_old => i16::from(self.name.worker.is_multiple_of(2)),
+            _ if self.bumps_epoch => 5,
+            _ => 4,
+        }
     }
 
     fn asks_to_begin(&self, producer_id: i64, producer_epoch: i16) -> transactions::Request {
@@ -342,6 +367,9 @@ impl Worker {
     pub(crate) fn hear(&mut self, heard: Option<Heard>, now: Millis, rng: &mut Random) -> News {
         let Some(heard) = heard else {
             self.coordinators = [None; 2];
+            if std::mem::take(&mut self.aborts_without_answer) {
+                return self.must_abort();
+            }
             self.again(now, rng);
             return News::Nothing;
         };
