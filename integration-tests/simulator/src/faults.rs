@@ -157,7 +157,7 @@ impl World {
         let (low, high) = self.plan.fault_pause_ms;
         let next = self.rng.between(low, high);
         self.after(next, Event::Nemesis);
-        if self.controllers_lost()? {
+        if self.is_losing_abort() || self.controllers_lost()? {
             return Ok(());
         }
         let total: u64 = self.plan.faults.values().sum();

@@ -19,7 +19,7 @@ use protocol::metadata::topics::Partition;
 const LOST_BATCHES_MAX: u64 = 30;
 
 /// How long brokers stay away that have failed together with the controllers. Elections do not wait for so long.
-const AWAY_MS: Millis = COMPARISON_WAIT_MS + 10_000;
+pub(super) const AWAY_MS: Millis = COMPARISON_WAIT_MS + 10_000;
 
 impl World {
     /// Draws whether the controllers are lost now, and if so recovers them. Returns whether that happened.
@@ -85,7 +85,7 @@ impl World {
         self.recover_from(survivor)
     }
 
-    fn recover_from(&mut self, survivor: Option<MetadataImage>) -> Result<bool, String> {
+    pub(super) fn recover_from(&mut self, survivor: Option<MetadataImage>) -> Result<bool, String> {
         let Some(newest) = survivor else { return Ok(false) };
         let (tally, is_in_outage) = (&mut self.laws.tally, !self.outages.is_empty());
         tally.saw_if(is_in_outage, Sometimes::RecoveryInOutage);
@@ -152,7 +152,7 @@ impl World {
     }
 
     /// Whether a recovery from this image could lose records of coordinators, a link or a backup. Only
-    /// [`Twist::LossyRecoveries`] does that.
+    /// [`Twist::LossyRecoveries`] and [`Twist::LostAborts`] do that.
     fn endangers_coordinators(&self, survivor: &MetadataImage) -> bool {
         let at_risk = at_risk_in_recovery(&self.quorum.image, survivor);
         let mut topics = at_risk.keys().filter_map(|at| survivor.topics.get(at.topic));

@@ -182,6 +182,8 @@ planted::listed! {
         RecoveryLostRegistration,
         RecoveryWithoutCompleteReplica,
         RecoveryWithOneOfTwoSites,
+        /// A coordinator that had lost an abort answered that transaction's producer before the timeout.
+        ProducerWentOnAfterLostAbort,
         UpgradedDuringFaults,
         ReserveUsed,
         ReserveSpent,

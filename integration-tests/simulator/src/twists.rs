@@ -94,6 +94,8 @@ planted::listed! {
         LateOffsets,
         /// Adds `ProducersRace` and `LateOffsets`, and producers send version 0 or 1 of EndTxn and TxnOffsetCommit.
         OldClients,
+        /// A recovery loses the abort of a transaction with a long timeout, and its producer then goes on with it.
+        LostAborts,
     }
 }
 
@@ -130,6 +132,7 @@ impl Twist {
             Self::HastyRecoveries => plan.recovery_percent = plan.recovery_percent.max(25),
             Self::TransactionsBreakRules => _ = plan.twists.insert(Self::RulesBroken),
             Self::OldClients => plan.twists.extend([Self::ProducersRace, Self::LateOffsets]),
+            Self::LostAborts => super::workers::prepare_lost_aborts(plan),
             Self::LargeCluster => enlarge(plan),
             Self::RulesBroken => plan.buggify |= Point::PipelinedBatches.bit(),
             Self::TwoRegions => {

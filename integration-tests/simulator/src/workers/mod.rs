@@ -6,11 +6,13 @@
 
 mod inputs;
 mod late_offsets;
+mod lost_aborts;
 mod offsets;
 mod rules;
 pub(super) mod worker;
 
 pub(super) use inputs::add_input_groups;
+pub(super) use lost_aborts::prepare_lost_aborts;
 
 use super::buggify::Point;
 use super::laws::{Law, holds};
@@ -55,6 +57,7 @@ pub(super) struct Workers {
     rules: rules::Rules,
     /// By call.
     late_offsets: BTreeMap<u64, late_offsets::LateOffsets>,
+    lost_abort: Option<lost_aborts::LostAbort>,
     /// How many transactions of each id were committed.
     pub(super) committed: BTreeMap<usize, u64>,
 }
@@ -141,6 +144,9 @@ impl World {
         if id > 0 && self.twists(Twist::OldClients, 70) {
             (begun.software, begun.bumps_epoch) = (*self.rng.one_of(&[Software::Librdkafka, Software::KafkaJs]), false);
         }
+        if id == lost_aborts::ID && self.plan.twists.contains(&Twist::LostAborts) {
+            begun.timeout_ms = lost_aborts::TIMEOUT_MS;
+        }
         self.work.all.insert(worker, begun);
         self.after(1, Event::Worker(worker));
     }
@@ -184,7 +190,7 @@ impl World {
 
     /// Sends a producer's next request.
     fn worker_speaks(&mut self, number: u64) -> Result<(), String> {
-        if self.release_late_offsets(number) {
+        if self.waits_for_lost_abort(number)? || self.release_late_offsets(number) {
             return Ok(());
         }
         let Some(worker) = self.work.all.get(&number) else { return Ok(()) };
@@ -358,6 +364,7 @@ impl World {
             self.laws.transactions.id_used(name.id, asked_at);
         }
         self.release_member(number, news);
+        self.end_lost_abort(name, news);
         match (news, second) {
             (News::OffsetTaken, Some((topic, _))) => self.laws.transactions.second_offset_taken(name, topic),
             (News::Position(first), Some(second)) => {

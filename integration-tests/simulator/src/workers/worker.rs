@@ -100,6 +100,8 @@ pub(crate) struct Worker {
     /// Whether it follows `transaction.version` 2.
     pub(super) bumps_epoch: bool,
     pub(super) software: Software,
+    /// How long its transactions may be open.
+    pub(super) timeout_ms: Millis,
     me: Option<(i64, i16)>,
     pub(crate) step: Step,
     pub(super) pieces: VecDeque<Piece>,
@@ -138,6 +140,7 @@ impl Worker {
             id,
             bumps_epoch,
             software: Software::Current,
+            timeout_ms: TIMEOUT_MS,
             me: None,
             step: Step::Begin,
             pieces: VecDeque::new(),
@@ -279,7 +282,7 @@ impl Worker {
     fn asks_to_begin(&self, producer_id: i64, producer_epoch: i16) -> transactions::Request {
         transactions::Request::InitProducerId(InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
-            transaction_timeout_ms: i32::try_from(TIMEOUT_MS).unwrap_or(i32::MAX),
+            transaction_timeout_ms: i32::try_from(self.timeout_ms).unwrap_or(i32::MAX),
             producer_id,
             producer_epoch,
             ..Default::default()
