@@ -220,13 +220,19 @@ impl MemStorage {
         Ok(self.file(path)?.lock().durable().to_vec())
     }
 
+    /// Contents of a file without the effects of [`Self::damage`] and [`Self::flip`]. Changes since the first damage count even if a
+    /// crash has lost them.
+    pub fn undamaged_contents(&self, path: &Path) -> io::Result<Vec<u8>> {
+        Ok(self.file(path)?.lock().undamaged().to_vec())
+    }
+
     /// Replaces the contents of a file, durably, without any call: damage for tests.
     pub fn damage(&self, path: &Path, contents: Vec<u8>) -> io::Result<()> {
         let file = self.file(path)?;
         let mut inode = file.lock();
         let (now, then) = (blocks(inode.len()), blocks(contents.len() as u64));
         self.inner.space.set_used(self.inner.space.used().saturating_sub(now) + then);
-        *inode = Inode::of(contents);
+        inode.damage(contents);
         Ok(())
     }
 

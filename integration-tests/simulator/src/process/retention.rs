@@ -13,10 +13,11 @@ use bytes::Bytes;
 use log::inspect::SegmentHeader;
 use log::retention::SegmentMeta;
 use log::storage::memory::MemStorage;
-use protocol::batch::{self, Header, Limits, Origin};
+use protocol::batch::{self, Header};
 use protocol::ids::TopicPartition;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::Path;
 
 #[derive(Debug)]
 pub(crate) struct Retention {
@@ -31,8 +32,7 @@ impl Retention {
         Self { disk: disk.clone(), trimmed: BTreeMap::new(), holes: BTreeMap::new() }
     }
 
-    /// The offsets at which a leader's compacted log had no records just before the last housekeeping. The rest of a segment
-    /// from its first damage on counts too, because nobody can tell what compaction had left of it.
+    /// The offsets at which a leader's compacted log had no records just before the last housekeeping. Damage makes no hole.
     pub(crate) fn holes(&self, at: TopicPartition) -> &[Range<u64>] {
         self.holes.get(&at).map(Vec::as_slice).unwrap_or_default()
     }
@@ -56,37 +56,29 @@ impl Process {
 
     /// Retention deletes only finalized segments.
     fn holes_in(&self, partition: &Partition) -> Vec<Range<u64>> {
-        let mut holes = Vec::new();
+        let (dir, mut holes) = (self.dir_of(partition.at()), Vec::new());
         for segment in partition.log().segments().iter().filter(|segment| segment.finalized) {
-            let stored = self.stored_in(partition.at(), segment).unwrap_or_default();
-            holes.extend(holes_between(segment.base..segment.next, &sound_headers(&stored)));
+            if let Some(headers) = headers_in(&self.retention.disk, &dir, segment) {
+                holes.extend(holes_between(segment.base..segment.next, &headers));
+            }
         }
         holes
     }
-
-    /// The batches of a segment, or None if damage has hit the file as a whole.
-    fn stored_in(&self, at: TopicPartition, segment: &SegmentMeta) -> Option<Bytes> {
-        let file = self.retention.disk.contents(&self.dir_of(at).join(format!("{:020}.log", segment.base))).ok()?;
-        let (first, len) = (usize::try_from(FIRST_BATCH_AT).ok()?, usize::try_from(segment.bytes).ok()?);
-        let mut stored = file.get(first..first + len)?.to_vec();
-        SegmentHeader::parse(&file)?.remove_salt(&mut stored);
-        Some(Bytes::from(stored))
-    }
 }
 
-/// The headers of the batches before the first damaged one.
-fn sound_headers(stored: &Bytes) -> Vec<Header> {
-    let check = |bytes: Bytes| batch::check(&bytes, &Limits::default(), Origin::Cluster).ok();
-    batch::batches(stored).map_while(Result::ok).map_while(check).map(|info| info.header).collect()
+/// The headers of a segment as they were written, whatever has damaged them since. None if the file does not have all of them, in which
+/// case no batch is excused.
+fn headers_in(disk: &MemStorage, dir: &Path, segment: &SegmentMeta) -> Option<Vec<Header>> {
+    let file = disk.undamaged_contents(&dir.join(format!("{:020}.log", segment.base))).ok()?;
+    let (first, len) = (usize::try_from(FIRST_BATCH_AT).ok()?, usize::try_from(segment.bytes).ok()?);
+    let mut stored = file.get(first..first + len)?.to_vec();
+    SegmentHeader::parse(&file)?.remove_salt(&mut stored);
+    batch::batches(&Bytes::from(stored)).map(|batch| Header::parse(&batch.ok()?).ok()).collect()
 }
 
 fn holes_between(offsets: Range<u64>, headers: &[Header]) -> Vec<Range<u64>> {
     let (mut holes, mut next) = (Vec::new(), offsets.start);
     for header in headers.iter().filter(|header| header.record_count > 0) {
-        // No checksum covers the base offset.
-        if !(next..offsets.end).contains(&header.base_offset) {
-            break;
-        }
         holes.push(next..header.base_offset);
         next = header.next_offset();
     }
@@ -98,6 +90,8 @@ fn holes_between(offsets: Range<u64>, headers: &[Header]) -> Vec<Range<u64>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use log::{Log, LogConfig};
+    use std::sync::Arc;
 
     fn with_records(base: u64, record_count: u32) -> Header {
         Header { record_count, ..Header::parse(&batch::gap(base, base + 2, 7)).expect("a gap is a batch") }
@@ -109,10 +103,16 @@ mod tests {
     }
 
     #[test]
-    fn no_batch_counts_from_the_first_damage_on() {
-        let mut stored = [0, 2, 4].map(|base| batch::gap(base, base + 2, 7)).concat();
-        stored[2 * Header::LEN - 1] ^= 1;
-        assert_eq!(sound_headers(&Bytes::from(stored)).len(), 1);
-        assert_eq!(holes_between(0..9, &[2, 68, 6].map(|base| with_records(base, 1))), [0..2, 4..9]);
+    fn damage_hides_no_batch() {
+        let (disk, dir) = (MemStorage::new(), Path::new("/log"));
+        let (mut log, _) = Log::open(Arc::new(disk.clone()), dir, LogConfig::default()).expect("an empty disk");
+        for upto in [2, 4, 6] {
+            log.append_gap(upto, 7).expect("there is room");
+        }
+        log.roll().expect("there is room");
+        log.sync().expect("a sound disk");
+        disk.damage(&dir.join(format!("{:020}.log", 0)), vec![0; 100]).expect("it exists");
+        let headers = headers_in(&disk, dir, &log.segments()[0]).expect("the disk knows what was written");
+        assert!(headers.iter().map(|header| header.base_offset).eq([0, 2, 4]));
     }
 }

@@ -26,6 +26,8 @@ pub(super) struct Inode {
     /// The bytes that a crash leaves if it keeps nothing unsynced.
     durable: Arc<Vec<u8>>,
     pending: Vec<FileOp>,
+    /// The bytes just before the first damage, with all changes since. None if the file was never damaged.
+    undamaged: Option<Arc<Vec<u8>>>,
     /// It has a name, so its blocks are counted as used.
     pub(super) named: bool,
 }
@@ -64,7 +66,7 @@ impl Inode {
     /// A durable file of these bytes.
     pub(super) fn of(bytes: Vec<u8>) -> Inode {
         let seen = Arc::new(bytes);
-        Inode { durable: seen.clone(), seen, pending: Vec::new(), named: true }
+        Inode { durable: seen.clone(), seen, pending: Vec::new(), undamaged: None, named: true }
     }
 
     pub(super) fn seen(&self) -> &[u8] {
@@ -73,6 +75,10 @@ impl Inode {
 
     pub(super) fn durable(&self) -> &[u8] {
         &self.durable
+    }
+
+    pub(super) fn undamaged(&self) -> &[u8] {
+        self.undamaged.as_ref().unwrap_or(&self.seen)
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -85,6 +91,9 @@ impl Inode {
 
     pub(super) fn change(&mut self, op: FileOp) {
         apply(Arc::make_mut(&mut self.seen), &op);
+        if let Some(undamaged) = &mut self.undamaged {
+            apply(Arc::make_mut(undamaged), &op);
+        }
         self.pending.push(op);
     }
 
@@ -119,8 +128,15 @@ impl Inode {
         self.seen = self.durable.clone();
     }
 
+    /// Replaces what the process sees and what is durable.
+    pub(super) fn damage(&mut self, bytes: Vec<u8>) {
+        let undamaged = self.undamaged.take().unwrap_or_else(|| self.seen.clone());
+        *self = Inode { undamaged: Some(undamaged), ..Inode::of(bytes) };
+    }
+
     /// Flips a bit in what the process sees and in what is durable. Returns false if there is no such byte.
     pub(super) fn flip(&mut self, position: u64, bit: u32) -> bool {
+        self.undamaged.get_or_insert_with(|| self.seen.clone());
         let flip = |bytes: &mut Arc<Vec<u8>>| {
             let byte = Arc::make_mut(bytes).get_mut(position as usize);
             byte.map(|byte| *byte ^= 1 << (bit % 8)).is_some()
@@ -199,6 +215,18 @@ mod tests {
         let mut out = [9; 5];
         file.read_from_disk(2, &mut out);
         assert_eq!(&out, b"aa\0bb");
+    }
+
+    #[test]
+    fn the_undamaged_bytes_follow_changes_but_no_damage() {
+        let mut file = Inode::of(b"aaaa".to_vec());
+        file.flip(0, 1);
+        file.change(FileOp::Write(3, b"bb".to_vec()));
+        assert_eq!(file.seen(), b"caabb");
+        file.damage(b"xx".to_vec());
+        assert_eq!(file.undamaged(), b"aaabb");
+        file.change(FileOp::SetLen(4));
+        assert_eq!(file.undamaged(), b"aaab");
     }
 
     /// All bytes are old (ones, nothing, or zeros behind the old end), or all are new.
