@@ -44,7 +44,8 @@ pub struct Salvage {
     pub may_have_holes: bool,
     /// Offsets of transactions that stay open, although their marker may have been in a hole.
     pub open: Vec<Range<u64>>,
-    /// Segments whose batches were checked one by one, but not by the hash over all of them.
+    /// Offsets whose batches were checked one by one, but not by their segment's hash, so their leader epochs may be damaged. No hash
+    /// covers the batches above an end mark.
     pub unconfirmed: Vec<Range<u64>>,
     /// Without its state file, the log begins with its first segment and knows of no rewind.
     pub has_state: bool,
@@ -293,9 +294,8 @@ impl<'a> DamagedFiles<'a> {
                     visit(&intact)?;
                 }
             }
-            if !reader.is_confirmed {
-                extend(&mut found.unconfirmed, base.max(start)..reached.offset);
-            }
+            let confirmed_to = reader.mark.filter(|_| reader.is_confirmed).map_or(base, |mark| mark.next);
+            extend(&mut found.unconfirmed, confirmed_to.max(start)..reached.offset);
             let end = reader.mark.map_or(0, |mark| mark.next).max(reached.offset);
             extend(&mut found.lost, reached.offset.max(start)..end);
             found.is_end_known = reader.mark.is_some_and(|mark| !mark.finalized) && !reader.has_torn_end;

@@ -176,8 +176,9 @@ fn judge(
         if names(&report.lost, *base) && report.aborts.iter().any(|abort| abort.offset == *base) {
             continue;
         }
-        // Only the hash in an end mark shows that an epoch is damaged.
-        let from = if touched.contains(base) && is_unmarked(base) { UNCHECKED_BYTES } else { 0 };
+        // Only the hash in an end mark shows that an epoch is damaged, so the report has to name the batches without one.
+        let may_differ = touched.contains(base) && is_unmarked(base) && names(&report.unconfirmed, *base);
+        let from = if may_differ { UNCHECKED_BYTES } else { 0 };
         if before.get(base).is_none_or(|old| old[from..] != batch[from..]) {
             return Err(format!("the batch at {base} is not the original"));
         }

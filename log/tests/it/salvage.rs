@@ -446,6 +446,22 @@ fn a_fallen_epoch_in_the_last_write_does_not_cost_the_first_batch_after_deleted_
 }
 
 #[test]
+fn batches_above_the_end_mark_are_unconfirmed_since_their_epochs_may_be_damaged() {
+    let written = [0, 1, 2].map(|base| batch(base, 5, 1, 20, 7));
+    for marked in [0, 1, 3] {
+        let disk = disk();
+        let (mut log, _) = open(&disk, LogConfig::default());
+        written[..marked].iter().for_each(|batch| log.append(log.end_offset(), batch).expect("append"));
+        log.close_clean().expect("close");
+        let (mut log, _) = open(&disk, LogConfig::default());
+        written[marked..].iter().for_each(|batch| log.append(log.end_offset(), batch).expect("append"));
+        let (found, kept) = salvaged(&disk.fork());
+        assert_eq!(kept, written);
+        assert!(found.unconfirmed.into_iter().flatten().eq(marked as u64..3), "{marked} below the mark");
+    }
+}
+
+#[test]
 fn a_batch_inside_a_damaged_record_is_not_taken() {
     let written = [of_producer(0, 7, false, &batch(0, 1, 1, 10, 9)), batch(1, 1, 1, 10, 7)];
     let (disk, files) = stored(&written);
