@@ -28,7 +28,10 @@ use uuid::Uuid;
 
 use crate::error::{Damage, LogError};
 use crate::journal::{Journal, JournalConfig};
-use crate::limits::{BROKER_DIRECTORY_VERSION, COMPACTED_DIRECTORY_VERSION, FORMAT_VERSION, SEALED_DIRECTORY_VERSION};
+use crate::limits::{
+    BROKER_DIRECTORY_VERSION, COMPACTED_DIRECTORY_VERSION, COVERED_EPOCHS_DIRECTORY_VERSION, FORMAT_VERSION,
+    SEALED_DIRECTORY_VERSION,
+};
 use crate::registry::Registry;
 use crate::spares::{Spares, SparesConfig};
 use crate::state_file::StateFile;
@@ -138,7 +141,7 @@ pub struct DataDir {
 fn formats_of(role: Role) -> RangeInclusive<u32> {
     match role {
         Role::Controller => FORMAT_VERSION..=SEALED_DIRECTORY_VERSION,
-        Role::Broker => BROKER_DIRECTORY_VERSION..=COMPACTED_DIRECTORY_VERSION,
+        Role::Broker => BROKER_DIRECTORY_VERSION..=COVERED_EPOCHS_DIRECTORY_VERSION,
     }
 }
 
@@ -283,6 +286,12 @@ impl DataDir {
     /// refuse the directory. Durable on return.
     pub fn allow_compaction(&self) -> Result<(), LogError> {
         self.change_stored(|stored| stored.format = stored.format.max(COMPACTED_DIRECTORY_VERSION))
+    }
+
+    /// Call it before [`crate::Log::cover_epochs`]: from then on, builds that cannot read such segments refuse the directory.
+    /// Durable on return.
+    pub fn allow_covered_epochs(&self) -> Result<(), LogError> {
+        self.change_stored(|stored| stored.format = stored.format.max(COVERED_EPOCHS_DIRECTORY_VERSION))
     }
 
     /// Sets whether builds without failovers refuse this directory, which has to be a controller's. Durable on return.

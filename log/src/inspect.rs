@@ -47,9 +47,14 @@ impl SegmentHeader {
         Some(SegmentHeader { salt: identity.salt, marked_end: marks_of(file, &identity).first()?.1.end })
     }
 
+    /// Whether the stored checksums cover the leader epochs, see [`crate::Log::cover_epochs`].
+    pub fn covers_epochs(&self) -> bool {
+        self.salt.covers_epochs()
+    }
+
     /// Turns one batch into the bytes that this segment stores for it.
     pub fn add_salt(&self, batch: &mut [u8]) {
-        self.salt.combine(batch);
+        self.salt.add_to(batch);
     }
 
     /// Turns stored bytes that begin with a batch into batches.

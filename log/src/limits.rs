@@ -10,6 +10,9 @@ pub const SALTED_SEGMENT_VERSION: u32 = 2;
 /// Version of segments that compaction has written: offsets may be missing between their batches.
 pub const COMPACTED_SEGMENT_VERSION: u32 = 3;
 
+/// Version of salted segments whose stored checksums also cover the leader epochs of their batches.
+pub const COVERED_EPOCHS_SEGMENT_VERSION: u32 = 4;
+
 /// Version of a broker's data directory. It differs from [`FORMAT_VERSION`], which controllers' directories use, so
 /// that builds without the flush journal and reused segment files refuse to open the directory.
 pub const BROKER_DIRECTORY_VERSION: u32 = 3;
@@ -17,6 +20,9 @@ pub const BROKER_DIRECTORY_VERSION: u32 = 3;
 /// Version of a broker's data directory once any compaction has run in it. Builds that do not know segments of
 /// [`COMPACTED_SEGMENT_VERSION`] would mistake them for damage, so they must not open the directory.
 pub const COMPACTED_DIRECTORY_VERSION: u32 = 4;
+
+/// Version of a broker's data directory that may have segments of [`COVERED_EPOCHS_SEGMENT_VERSION`], for the same reason.
+pub const COVERED_EPOCHS_DIRECTORY_VERSION: u32 = 5;
 
 /// Version of the part of a log's state that holds its provenance. Only logs that have batches of another cluster, or were
 /// rewound, have that part.

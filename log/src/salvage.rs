@@ -44,8 +44,8 @@ pub struct Salvage {
     pub may_have_holes: bool,
     /// Offsets of transactions that stay open, although their marker may have been in a hole.
     pub open: Vec<Range<u64>>,
-    /// Offsets whose batches were checked one by one, but not by their segment's hash, so their leader epochs may be damaged. No hash
-    /// covers the batches above an end mark.
+    /// Offsets whose batches were checked one by one, but not by their segment's hash, which covers none above the end mark. Unless
+    /// the segment's checksums cover epochs, their leader epochs may be damaged.
     pub unconfirmed: Vec<Range<u64>>,
     /// Without its state file, the log begins with its first segment and knows of no rewind.
     pub has_state: bool,

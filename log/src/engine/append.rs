@@ -86,7 +86,7 @@ impl Log {
         for batch in &batches[1..headers.len()] {
             let at = behind.len();
             batch.iter().for_each(|part| behind.extend_from_slice(part));
-            salt.combine(&mut behind[at..]);
+            salt.add_to(&mut behind[at..]);
         }
         self.write_bytes([head, &behind])?;
         headers.iter().for_each(|header| self.index_written(header, Some(now)));
@@ -159,7 +159,8 @@ impl Log {
     /// Makes room for `len` bytes at the end of the active segment, or begins a new one.
     fn make_room(&mut self, len: u64) -> Result<(), LogError> {
         let full = |a: &Active| !a.is_empty() && a.index.end + len > self.config.segment_bytes;
-        let lacks_salt = |a: &Active| a.file.identity.salt.is_none() && self.salted_owner().is_some();
+        let is_weak = |salt: Salt| salt.is_none() || (self.covers_epochs && !salt.covers_epochs());
+        let lacks_salt = |a: &Active| is_weak(a.file.identity.salt) && self.salted_owner().is_some();
         self.reopen()?;
         match &self.active {
             None => self.begin_segment(false)?,
@@ -173,7 +174,8 @@ impl Log {
             Some(active) if active.file.identity.compacted.is_some() && !active.is_empty() => {
                 self.begin_segment(false)?
             }
-            // Without a salt, recovery could not tell another log's batches above the end mark from this log's.
+            // Without a salt, recovery could not tell another log's batches above the end mark from this log's. Nor could it
+            // detect a damaged epoch there, unless the salt covers epochs.
             Some(active) if lacks_salt(active) && !active.is_empty() => self.begin_segment(false)?,
             Some(_) => {}
         }
@@ -224,6 +226,7 @@ impl Log {
             None => (chain_seed(self.end), None),
         };
         let salt = self.salted_owner().map_or(Salt::NONE, |owner| Salt::of_new_file(owner, self.storage.random()));
+        let salt = salt.covering_epochs(self.covers_epochs);
         let (reset_count, owner) = (self.reset_count, self.owner);
         let identity = Identity { reset_count, base: self.end, chain, epoch, salt, owner, compacted: None };
         let reserve = if self.config.preallocate { FIRST_PREALLOCATION_BYTES } else { 0 };
@@ -251,7 +254,7 @@ impl Log {
     fn reuse(&self, identity: Identity, was_full: bool) -> Result<Option<(SegmentFile, u64)>, LogError> {
         let spares = self.spares.as_ref().filter(|_| self.config.preallocate && self.config.reuse && was_full);
         let Some(spare) = spares.and_then(|spares| spares.take(self.config.segment_bytes)) else { return Ok(None) };
-        let identity = Identity { salt: spare.salt, ..identity };
+        let identity = Identity { salt: spare.salt.covering_epochs(self.covers_epochs), ..identity };
         let len = spare.len.min(self.config.segment_bytes.next_multiple_of(PAGE_BYTES));
         let file = SegmentFile::reuse(&*self.storage, &self.dir, identity, &spare.path, len)?;
         Ok(file.map(|file| (file, len)))

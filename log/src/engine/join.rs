@@ -27,11 +27,9 @@ pub(super) struct Candidate {
 /// to a megabyte. That misses none: all batches of a stretch begin within its first index interval.
 pub(super) fn candidates(stored: &[u8], salt: Salt, offsets: &Range<u64>) -> Vec<Candidate> {
     let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
-    let mut mask = [0_u8; Header::LEN];
-    salt.combine(&mut mask);
     let candidate_at = |at: usize| {
-        let front = stored.get(at..at + Header::LEN)?;
-        let head: [u8; Header::LEN] = std::array::from_fn(|index| front[index] ^ mask[index]);
+        let mut head: [u8; Header::LEN] = *stored.get(at..)?.first_chunk()?;
+        salt.remove_from(&mut head);
         let header = Header::parse(&head).ok().filter(|header| offsets.contains(&header.last_offset()))?;
         let parts = [&head[..], stored.get(at + Header::LEN..at + header.total_len())?];
         batch::check_parts(parts, &limits, Origin::Cluster).ok()?;

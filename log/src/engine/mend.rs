@@ -96,7 +96,7 @@ impl Flaw {
             Place::Batches { from, to } => check_batches(&batches, from, to).ok()?,
             Place::Unknown => return None,
         };
-        starts.into_iter().for_each(|start| self.identity.salt.combine(&mut batches[start..]));
+        starts.into_iter().for_each(|start| self.identity.salt.add_to(&mut batches[start..]));
         Some(Patch { flaw: self.clone(), bytes: batches })
     }
 

@@ -56,6 +56,8 @@ pub struct Log {
     pub(crate) owner: Option<Owner>,
     /// See [`Log::set_only_copy`].
     is_only_copy: bool,
+    /// See [`Log::cover_epochs`].
+    covers_epochs: bool,
     config: LogConfig,
     shared: Arc<SharedLogState>,
     frozen: BTreeMap<u64, Frozen>,
@@ -108,6 +110,12 @@ impl Log {
     /// Changes the settings. Files that exist stay as they are.
     pub fn reconfigure(&mut self, config: LogConfig) {
         self.config = config.checked();
+    }
+
+    /// Stores further batches so that their checksums cover their leader epochs, which takes a new segment. Releases up to 0.3 cannot
+    /// read that. An empty segment of an older format still gets one write.
+    pub fn cover_epochs(&mut self) {
+        self.covers_epochs = true;
     }
 
     /// Lets this log exchange the files of deleted segments with the other logs that share `spares`.

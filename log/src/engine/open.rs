@@ -53,6 +53,7 @@ impl Log {
             dir: dir.to_owned(),
             owner: Some(Owner::of_dir(dir).unwrap_or(Owner::NO_PARTITION)),
             is_only_copy: false,
+            covers_epochs: false,
             config,
             undated: dates::undated(&frozen, active.as_ref()),
             start: state.start,

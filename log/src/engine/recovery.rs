@@ -11,9 +11,9 @@
 //! next segment exists. So if a segment has a torn header and the previous segment is not finalized, none of its records
 //! was ever acknowledged.
 //!
-//! The leader epoch of a batch above the end mark is covered neither by the batch's checksum nor by a stored chain
-//! hash. If a bit of the epoch flips before the log is recovered, the wrong epoch is accepted unless it is lower than
-//! the previous batch's.
+//! No stored chain hash covers the leader epoch of a batch above the end mark. The stored checksum does, after
+//! [`super::Log::cover_epochs`]. In segments of older formats, a damaged epoch is accepted unless it is lower than the
+//! previous batch's.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,7 +1,7 @@
 //! Finds the intact batches in a segment, wherever it is damaged.
 //!
-//! A checksum covers neither the offset nor the epoch of a batch, and a record may contain something that looks like a batch. So a batch
-//! has to fit between its neighbours, and the first one after damage has to be continued by the next.
+//! A checksum does not cover the offset of a batch, nor its epoch unless the salt does. And a record may contain something that looks like
+//! a batch. So a batch has to fit between its neighbours, and the first one after damage has to be continued by the next.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -143,7 +143,8 @@ impl Reader {
     fn find_salt(&mut self, owner: Option<Owner>, base: u64) {
         let foreign = self.skip_foreign();
         let shown = self.bytes(self.position, 8).first_chunk().map(|front| Salt::of_batch(*front, base));
-        let shown = shown.filter(|salt| Some(*salt) != foreign && self.batch_len(*salt, base).is_some());
+        let shown = shown.filter(|salt| foreign.is_none_or(|foreign| !salt.forms().contains(&foreign)));
+        let shown = shown.and_then(|salt| self.intact_form(salt, base));
         self.salt = shown.or_else(|| self.search_salt(owner?, base)).unwrap_or(Salt::NONE);
         self.position = SEGMENT_HEADER_BYTES;
     }
@@ -169,12 +170,20 @@ impl Reader {
             self.salt = salt;
             // Checksums take time, and under this salt any bytes have a likely offset.
             let is_likely = self.header_at(self.position).is_some_and(|it| it.record_count == it.last_offset_delta + 1);
-            if !salt.is_none() && is_likely && self.batch_len(salt, base).is_some() {
+            if !salt.is_none()
+                && is_likely
+                && let Some(salt) = self.intact_form(salt, base)
+            {
                 return Some(salt);
             }
             self.position += self.batch_len(Salt::NONE, base).unwrap_or(1);
         }
         None
+    }
+
+    /// The form of this salt under which the batch at the position is intact.
+    fn intact_form(&mut self, salt: Salt, base: u64) -> Option<Salt> {
+        salt.forms().into_iter().find(|form| self.batch_len(*form, base).is_some())
     }
 
     /// Takes this salt, and returns the length of the batch at the position, if that is intact and has offsets of this segment.
@@ -204,14 +213,14 @@ impl Reader {
         if front == [0; Header::LEN] {
             return None;
         }
-        self.salt.combine(&mut front);
+        self.salt.remove_from(&mut front);
         Header::parse(&front).ok().filter(|header| header.total_len() <= MAX_BATCH_BYTES_CEILING)
     }
 
     /// The batch at the position, if its checksum is right.
     fn checked(&mut self, header: &Header) -> Option<Vec<u8>> {
         let mut bytes = self.bytes(self.position, header.total_len()).to_vec();
-        self.salt.combine(&mut bytes);
+        self.salt.remove_from(&mut bytes);
         let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
         batch::check(&bytes, &limits, Origin::Cluster).is_ok().then_some(bytes)
     }
@@ -242,7 +251,8 @@ impl Reader {
         };
         let after = Reached { offset: header.next_offset(), epoch: header.leader_epoch };
         let is_continued = self.fits(&next, end, after, false);
-        let is_too_late = header.leader_epoch > next.leader_epoch
+        // If checksums cover epochs, they show which of the two is wrong.
+        let is_too_late = (header.leader_epoch > next.leader_epoch && !self.salt.covers_epochs())
             || (header.base_offset > reached.offset && after.offset > next.base_offset);
         (is_continued, is_too_late && next.leader_epoch >= self.least_epoch && self.fits(&next, end, reached, true))
     }

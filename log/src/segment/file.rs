@@ -136,7 +136,7 @@ impl SegmentFile {
         }
         let (front, head) = head.split_at(Header::CRC_FROM);
         let mut front: [u8; Header::CRC_FROM] = front.try_into().expect("it was split there");
-        salt.combine(&mut front);
+        salt.add_to(&mut front);
         self.file.write_parts_at(at, &[&front, head, rest, &ZEROS[..zeros]])
     }
 

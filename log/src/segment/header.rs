@@ -12,7 +12,8 @@ use super::chain::mix;
 use super::salt::{Owner, Salt};
 use super::times::Times;
 use crate::limits::{
-    COMPACTED_SEGMENT_VERSION, FORMAT_VERSION, SALTED_SEGMENT_VERSION, SEGMENT_HEADER_BYTES, SLOT_A_AT, SLOT_B_AT,
+    COMPACTED_SEGMENT_VERSION, COVERED_EPOCHS_SEGMENT_VERSION, FORMAT_VERSION, SALTED_SEGMENT_VERSION,
+    SEGMENT_HEADER_BYTES, SLOT_A_AT, SLOT_B_AT,
 };
 
 const IDENTITY_MAGIC: u64 = u64::from_le_bytes(*b"SEAWSEGM");
@@ -183,7 +184,11 @@ impl Identity {
                 encode(&[&words(COMPACTED_SEGMENT_VERSION)[..], &[upto, chain]].concat())
             }
             None if salt.is_none() => encode(&words(FORMAT_VERSION)),
-            None => encode(&[&words(SALTED_SEGMENT_VERSION)[..], &[salt.0]].concat()),
+            None => {
+                let version =
+                    if salt.covers_epochs() { COVERED_EPOCHS_SEGMENT_VERSION } else { SALTED_SEGMENT_VERSION };
+                encode(&[&words(version)[..], &[salt.seed]].concat())
+            }
         }
     }
 
@@ -249,12 +254,14 @@ impl Identity {
 pub(crate) fn identity_of(page: &[u8]) -> Result<Identity, String> {
     // A longer format has an extra field where a shorter format has its checksum, so the version decides which one
     // applies.
-    let [salted, compacted] = [SALTED_SEGMENT_VERSION, COMPACTED_SEGMENT_VERSION].map(u64::from);
-    let shortest = decode::<6>(page).filter(|words| ![salted, compacted].contains(&words[1]));
+    let [salted, compacted, covered] =
+        [SALTED_SEGMENT_VERSION, COMPACTED_SEGMENT_VERSION, COVERED_EPOCHS_SEGMENT_VERSION].map(u64::from);
+    let shortest = decode::<6>(page).filter(|words| ![salted, compacted, covered].contains(&words[1]));
     let (words, expected, salt, compacted) = if let Some(words) = shortest {
         (words, u64::from(FORMAT_VERSION), Salt::NONE, None)
     } else if let Some([words @ .., salt]) = decode::<7>(page).filter(|words| words[1] != compacted) {
-        (words, salted, Salt(salt), None)
+        let covers_epochs = words[1] == covered;
+        (words, if covers_epochs { covered } else { salted }, Salt::new(salt).covering_epochs(covers_epochs), None)
     } else {
         let [words @ .., upto, chain] = decode::<8>(page).ok_or("segment identity does not match its checksum")?;
         (words, compacted, Salt::NONE, Some(Compacted { upto, chain }))
@@ -265,7 +272,7 @@ pub(crate) fn identity_of(page: &[u8]) -> Result<Identity, String> {
     }
     if version != expected {
         return Err(format!(
-            "segment has format version {version}, this build reads up to {COMPACTED_SEGMENT_VERSION}"
+            "segment has format version {version}, this build reads up to {COVERED_EPOCHS_SEGMENT_VERSION}"
         ));
     }
     let epoch = word_epoch(epoch).ok_or("segment identity has an impossible epoch")?;
@@ -400,12 +407,25 @@ mod tests {
     /// The salt is where the shorter form has its checksum.
     #[test]
     fn an_identity_is_read_back_whatever_its_salt() {
-        let identity = |salt| Identity { salt: Salt(salt), ..PLAIN };
-        let words = identity(1).encode();
-        let unlucky = u64::from(crc32c::crc32c(&words[..6 * 8]));
-        for salt in [0, 1, unlucky, unlucky | (9 << 32), u64::MAX] {
-            assert_eq!(identity_of(&identity(salt).encode()), Ok(identity(salt)), "{salt:#x}");
+        for covers_epochs in [false, true] {
+            let identity = |salt| Identity { salt: Salt::new(salt).covering_epochs(covers_epochs), ..PLAIN };
+            let words = identity(1).encode();
+            let unlucky = u64::from(crc32c::crc32c(&words[..6 * 8]));
+            for salt in [0, 1, unlucky, unlucky | (9 << 32), u64::MAX] {
+                assert_eq!(identity_of(&identity(salt).encode()), Ok(identity(salt)), "{salt:#x}");
+            }
         }
+    }
+
+    /// The file has the identity, and then the front of a batch.
+    #[test]
+    fn a_segment_that_covers_epochs_is_stored_as_in_the_golden_file() {
+        let salt = Salt::new(7).covering_epochs(true);
+        let mut front: Vec<u8> = (1..=21).collect();
+        salt.add_to(&mut front);
+        let identity = Identity { salt, ..PLAIN }.encode();
+        let hex: String = identity.iter().chain(&front).map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, include_str!("../../tests/golden/segment-4.hex").trim());
     }
 
     /// Its two last fields are where the shorter forms have their checksums.

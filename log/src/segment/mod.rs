@@ -12,6 +12,7 @@
 //! | 1 | | follow each other without missing offsets |
 //! | 2 | salt | the same; unless the salt is that of a new file, bytes of an earlier segment may follow the last one |
 //! | 3, by compaction | offset up to which it went, chain hash after the last batch | offsets may be missing |
+//! | 4 | salt | as in version 2, but each checksum is XORed with its batch's inverted leader epoch |
 
 mod chain;
 mod checksum;

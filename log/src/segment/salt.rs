@@ -7,11 +7,15 @@
 //!
 //! Of the mask that a new file's salt puts over offsets, the upper half is random and the lower half is its owner's. So the salt shows
 //! that the file is not a reused one, and if the header is lost, any batch shows the salt.
+//!
+//! Kafka's checksum leaves out the leader epoch, and above the end mark no chain hash covers it either. So a salt that *covers epochs*
+//! first XORs the epoch into the checksum. A damaged epoch then decodes with a wrong checksum, like damage anywhere else in the batch.
 
 use std::num::NonZeroU64;
 use std::path::Path;
 
-use protocol::batch::Header;
+use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
+use protocol::batch::{self, Header, Limits, Origin};
 
 use super::chain::{mix, unmix};
 use super::file::segment_base;
@@ -41,16 +45,38 @@ impl Owner {
     }
 
     fn offset_mask(self) -> u64 {
-        Salt(self.0.get()).offset_mask()
+        Salt::new(self.0.get()).offset_mask()
     }
 }
 
-/// Zero if batches are stored exactly as they are on the wire.
+/// How the batches of a segment are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Salt(pub(crate) u64);
+pub(crate) struct Salt {
+    /// Zero if batches are stored exactly as they are on the wire.
+    pub(super) seed: u64,
+    /// Never set without a seed.
+    covers_epochs: bool,
+}
 
 impl Salt {
-    pub(crate) const NONE: Salt = Salt(0);
+    pub(crate) const NONE: Salt = Salt::new(0);
+
+    pub(super) const fn new(seed: u64) -> Salt {
+        Salt { seed, covers_epochs: false }
+    }
+
+    pub(crate) fn covering_epochs(self, covers: bool) -> Salt {
+        Salt { covers_epochs: covers && !self.is_none(), ..self }
+    }
+
+    pub(crate) fn covers_epochs(self) -> bool {
+        self.covers_epochs
+    }
+
+    /// The salts with this seed. If a segment's header is lost, only a checksum tells them apart.
+    pub(crate) fn forms(self) -> [Salt; 2] {
+        [false, true].map(|covers| self.covering_epochs(covers))
+    }
 
     pub(crate) fn is_none(self) -> bool {
         self == Salt::NONE
@@ -66,13 +92,23 @@ impl Salt {
         self.offset_mask() as u32 == owner.offset_mask() as u32
     }
 
-    /// The salt of the segment at `path`, if `stored` begins with one of its batches and the file is not a reused one.
+    /// The salt of the segment at `path`, if `stored` begins with one of its batches and the file is not a reused one. Only an
+    /// intact batch shows that it covers epochs.
     pub(crate) fn shown_in(path: &Path, stored: &[u8]) -> Salt {
         let base = path.file_name().and_then(|name| segment_base(name.to_str()?, "log"));
-        match (Owner::of_segment(path), base, stored.first_chunk::<8>()) {
+        let shown = match (Owner::of_segment(path), base, stored.first_chunk::<8>()) {
             (Some(owner), Some(base), Some(front)) => Salt::shown_by(*front, owner, base),
             _ => Salt::NONE,
-        }
+        };
+        shown.covering_epochs(shown.covering_epochs(true).restores_first_batch(stored))
+    }
+
+    fn restores_first_batch(self, stored: &[u8]) -> bool {
+        let Some(mut head) = stored.first_chunk::<{ Header::LEN }>().copied() else { return false };
+        self.remove_from(&mut head);
+        let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
+        let rest = Header::parse(&head).ok().and_then(|header| stored.get(Header::LEN..header.total_len()));
+        rest.is_some_and(|rest| batch::check_parts([&head[..], rest], &limits, Origin::Cluster).is_ok())
     }
 
     /// The salt of a new file of this owner in which a batch is stored with these first bytes, if its offset is less than 2^32
@@ -88,34 +124,55 @@ impl Salt {
 
     /// What the offset of each batch is XORed with.
     fn offset_mask(self) -> u64 {
-        mix(self.0, 1).swap_bytes()
+        mix(self.seed, 1).swap_bytes()
     }
 
     fn with_offset_mask(mask: u64) -> Salt {
-        Salt(unmix(mask.swap_bytes(), 1))
+        Salt::new(unmix(mask.swap_bytes(), 1))
     }
 
     /// Derives the salt for the next segment in the same file from this salt, the data directory's id, and the final
     /// chain hash of the outgoing segment.
     pub(crate) fn next(self, directory: u128, chain: u64) -> Salt {
         let words = [directory as u64, (directory >> 64) as u64, chain];
-        Salt(words.into_iter().fold(self.0, mix).max(1))
+        Salt::new(words.into_iter().fold(self.seed, mix).max(1))
     }
 
     /// The salt with which a batch of this base offset is stored with these first bytes.
     pub(crate) fn of_batch(stored: [u8; 8], base: u64) -> Salt {
         match u64::from_le_bytes(stored) ^ base.swap_bytes() {
             0 => Salt::NONE,
-            stream => Salt(unmix(stream, 1)),
+            stream => Salt::new(unmix(stream, 1)),
         }
     }
 
-    /// XORs the front of a batch. A second call restores it.
-    pub(crate) fn combine(self, batch: &mut [u8]) {
+    /// Turns the front of a batch into what is stored.
+    pub(crate) fn add_to(self, batch: &mut [u8]) {
+        self.xor_epoch(batch);
+        self.xor_stream(batch);
+    }
+
+    /// Undoes [`Self::add_to`].
+    pub(crate) fn remove_from(self, batch: &mut [u8]) {
+        self.xor_stream(batch);
+        self.xor_epoch(batch);
+    }
+
+    fn xor_epoch(self, batch: &mut [u8]) {
+        if self.covers_epochs
+            && let Some(front) = batch.get_mut(Header::LENGTH_END..Header::CRC_FROM)
+        {
+            // The magic byte lies between the two. The epoch is inverted, or both forms would store a batch of epoch 0 alike.
+            let (epoch, checksum) = front.split_at_mut(size_of::<u32>() + 1);
+            checksum.iter_mut().zip(epoch).for_each(|(byte, of_epoch)| *byte ^= !*of_epoch);
+        }
+    }
+
+    fn xor_stream(self, batch: &mut [u8]) {
         if self.is_none() {
             return;
         }
-        let stream = (1..=3).flat_map(|n| mix(self.0, n).to_le_bytes());
+        let stream = (1..=3).flat_map(|n| mix(self.seed, n).to_le_bytes());
         batch.iter_mut().take(Header::CRC_FROM).zip(stream).for_each(|(byte, salt)| *byte ^= salt);
     }
 
@@ -126,7 +183,7 @@ impl Salt {
         }
         let mut rest = bytes;
         while let Some(header) = rest.get_mut(..Header::LEN).filter(|header| header.iter().any(|b| *b != 0)) {
-            self.combine(header);
+            self.remove_from(header);
             let Some(len) = Header::announced_len(header) else { return };
             let Some(behind) = rest.get_mut(len..) else { return };
             rest = behind;
@@ -145,8 +202,8 @@ mod tests {
         let plain: Vec<u8> = [batch(5), batch(6), vec![0; 80]].concat();
         let mut stored = plain.clone();
         let len = batch(5).len();
-        salt.combine(&mut stored);
-        salt.combine(&mut stored[len..]);
+        salt.add_to(&mut stored);
+        salt.add_to(&mut stored[len..]);
         assert_ne!(stored, plain);
         let salt_of = |bytes: &[u8]| bytes.first_chunk().map(|front| Salt::of_batch(*front, 5));
         assert_eq!((salt_of(&stored), salt_of(&plain)), (Some(salt), Some(Salt::NONE)));
@@ -168,9 +225,20 @@ mod tests {
             for (base, offset) in [(0, 0), (5, 77), ((1 << 32) - 1, (1 << 32) + 3)] {
                 let mut front = u64::to_be_bytes(offset);
                 assert_eq!(Salt::shown_by(front, owner, base), Salt::NONE);
-                salt.combine(&mut front);
+                salt.add_to(&mut front);
                 assert_eq!(Salt::shown_by(front, owner, base), salt);
             }
+        }
+    }
+
+    #[test]
+    fn an_intact_batch_shows_whether_its_salt_covers_epochs() {
+        let path = Path::new("00000000-0000-0001-0000-000000000002-3/00000000000000000005.log");
+        for salt in Salt::of_new_file(Owner::of_segment(path).expect("a partition"), 9).forms() {
+            let mut stored = batch(5);
+            protocol::batch::stamp(&mut stored, 5, 3);
+            salt.add_to(&mut stored);
+            assert_eq!(Salt::shown_in(path, &stored), salt);
         }
     }
 
@@ -188,7 +256,7 @@ mod tests {
     fn a_batch_of_an_earlier_segment_has_a_wrong_offset_and_checksum() {
         let (old, new) = (Salt::NONE.next(7, 9), Salt::NONE.next(7, 9).next(7, 10));
         let mut stored = batch(5);
-        old.combine(&mut stored);
+        old.add_to(&mut stored);
         new.restore(&mut stored);
         assert_ne!(stored[..8], batch(5)[..8]);
         // The checksum is wrong even if the bytes before it were overwritten by a new batch.

@@ -34,11 +34,13 @@ impl DiscardedTail {
 /// What follows the end of `index` in its file.
 pub(crate) fn behind(file: &dyn StorageFile, identity: &Identity, index: &SegmentIndex) -> io::Result<DiscardedTail> {
     match identity.is_reused() {
-        true => unfinished_batch(file, identity.salt, index),
+        // The offset alone shows that the batch is not a stale one, and its epoch may be what is damaged.
+        true => unfinished_batch(file, identity.salt, index, None),
         false => {
             let left = up_to_zeros(file, identity.salt, index.end)?;
             // Under a salt, foreign bytes can look like the header of a very long batch.
-            let is_own = left.bytes < Header::LEN as u64 || unfinished_batch(file, identity.salt, index)?.bytes > 0;
+            let is_own = left.bytes < Header::LEN as u64
+                || unfinished_batch(file, identity.salt, index, index.epoch())?.bytes > 0;
             Ok(DiscardedTail { one_unfinished: left.one_unfinished && is_own, ..left })
         }
     }
@@ -51,16 +53,25 @@ pub(crate) fn in_dropped(file: &dyn StorageFile, path: &Path) -> io::Result<(Dis
         Ok(identity) if identity.is_reused() => return Ok((all_batches(file, &identity)?, true)),
         Ok(identity) => identity.salt,
         Err(_) if is_spare(&page) => return Ok((DiscardedTail::NONE, true)),
-        Err(_) => Salt::shown_in(path, &read_up_to(file, SEGMENT_HEADER_BYTES, Header::LEN)?),
+        Err(_) => {
+            let shown = Salt::shown_in(path, &read_up_to(file, SEGMENT_HEADER_BYTES, Header::LEN)?);
+            let [plain, covered] = shown.forms().map(|salt| up_to_zeros(file, salt, SEGMENT_HEADER_BYTES));
+            return Ok((std::cmp::max_by_key(plain?, covered?, |left| left.whole_batches), false));
+        }
     };
     Ok((up_to_zeros(file, salt, SEGMENT_HEADER_BYTES)?, false))
 }
 
-/// The next batch, if its header was written.
-fn unfinished_batch(file: &dyn StorageFile, salt: Salt, index: &SegmentIndex) -> io::Result<DiscardedTail> {
+/// The next batch, if its header was written and has at least this epoch.
+fn unfinished_batch(
+    file: &dyn StorageFile,
+    salt: Salt,
+    index: &SegmentIndex,
+    least_epoch: Option<u32>,
+) -> io::Result<DiscardedTail> {
     let mut front = read_up_to(file, index.end, Header::LEN)?;
     salt.restore(&mut front);
-    let continues = |header: &Header| does_not_continue(header, index.next, index.epoch()).is_none();
+    let continues = |header: &Header| does_not_continue(header, index.next, least_epoch).is_none();
     let header = Header::parse(&front).ok().filter(continues);
     Ok(header.map_or(DiscardedTail::NONE, |header| DiscardedTail {
         bytes: header.total_len() as u64,

@@ -84,6 +84,9 @@ fn once_partitions_may_be_compacted_older_releases_refuse_the_directory() {
     disk.crash(&mut || false);
     open(&disk).expect("this build reads it").allow_compaction().expect("it is allowed");
     assert_eq!(stored().0, 4);
+    open(&disk).expect("this build reads it").allow_covered_epochs().expect("stored");
+    open(&disk).expect("this build reads it").allow_compaction().expect("it is allowed");
+    assert_eq!(stored().0, 5, "the format never falls");
 }
 
 #[test]

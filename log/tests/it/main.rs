@@ -3,6 +3,7 @@
 mod common;
 mod compaction;
 mod corrections;
+mod damaged_epochs;
 mod data_dir;
 mod disk_faults;
 mod failed_sync;
