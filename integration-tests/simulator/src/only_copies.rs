@@ -12,6 +12,7 @@ use super::random::Random;
 use super::sometimes::Sometimes;
 use super::world::World;
 use bytes::Bytes;
+use log::inspect::SegmentHeader;
 use log::salvage::{DamagedFiles, Salvage};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
@@ -132,7 +133,8 @@ fn try_salvage(node: &Node, at: TopicPartition, rng: &mut Random) -> Result<bool
     // Nothing shows a last write of which only zeros are left.
     report.is_end_known &= !leaves_only_zeros;
     let (salvaged, _) = Log::open(storage.clone(), to, LogConfig::default())?;
-    judge(&contents(log)?, &touched, last_write, &contents(&salvaged)?, &report).map_err(|what| {
+    let covers_epochs = SegmentHeader::parse(&sound).is_some_and(|header| header.covers_epochs());
+    judge(&contents(log)?, &touched, last_write, covers_epochs, &contents(&salvaged)?, &report).map_err(|what| {
         let damage = if is_flip { "a flipped bit" } else { "an erased sector" };
         format!("{what}, after {damage} at {position} in {segment:?} has touched {touched:?}: {report:?}")
     })?;
@@ -167,6 +169,7 @@ fn judge(
     before: &Batches,
     touched: &BTreeSet<u64>,
     last_write: Option<u64>,
+    covers_epochs: bool,
     after: &Batches,
     report: &Salvage,
 ) -> Result<(), String> {
@@ -176,8 +179,9 @@ fn judge(
         if names(&report.lost, *base) && report.aborts.iter().any(|abort| abort.offset == *base) {
             continue;
         }
-        // Only the hash in an end mark shows that an epoch is damaged, so the report has to name the batches without one.
-        let may_differ = touched.contains(base) && is_unmarked(base) && names(&report.unconfirmed, *base);
+        // Unless checksums cover epochs, only the hash in an end mark does, so the report has to name the batches without one.
+        let may_differ =
+            !covers_epochs && touched.contains(base) && is_unmarked(base) && names(&report.unconfirmed, *base);
         let from = if may_differ { UNCHECKED_BYTES } else { 0 };
         if before.get(base).is_none_or(|old| old[from..] != batch[from..]) {
             return Err(format!("the batch at {base} is not the original"));
@@ -204,7 +208,7 @@ mod tests {
         let log = |bases: &[u64]| bases.iter().map(|base| (*base, Bytes::from_static(b"batch"))).collect::<Batches>();
         let passes = |left: &[u64], lost: Range<u64>| {
             let report = Salvage { lost: vec![lost], ..Salvage::default() };
-            judge(&log(&[0, 1, 2]), &[1].into(), None, &log(left), &report).is_ok()
+            judge(&log(&[0, 1, 2]), &[1].into(), None, true, &log(left), &report).is_ok()
         };
         assert!(passes(&[0, 2], 1..2));
         assert!(!passes(&[0, 2], 5..6) && !passes(&[0], 1..3) && !passes(&[0, 2, 3], 1..2));

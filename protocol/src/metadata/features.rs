@@ -88,6 +88,7 @@ features! {
     9 PurgedTopics "Remembering purged topics, so that a broker that was away deletes their logs";
     9 KnownPrefixes "Remembering the prefixes of producer ids that links may have brought";
     9 ClockReadings "Remembering how much time has really passed, so that no leap of the clocks expires anything";
+    9 CoveredEpochs "Segments whose checksums cover leader epochs";
 }
 
 /// Lowest `metadata.version` that this build supports.

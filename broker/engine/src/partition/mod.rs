@@ -273,6 +273,11 @@ impl Partition {
         }
         if let Input::Assign(view) = &input {
             self.log.set_only_copy(view.members.keys().count() == 1);
+            if view.config.covers_epochs
+                && let Err(fatal) = self.cover_epochs()
+            {
+                return self.die(fatal, out);
+            }
         }
         match &input {
             // `append_foreign` has told the log.

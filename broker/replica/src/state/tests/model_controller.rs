@@ -49,6 +49,7 @@ impl Controller {
             lag_max_ms: 150,
             compacts: false,
             takes_gaps: false,
+            covers_epochs: false,
             has_snapshots: false,
             replaces_markers: false,
         };
