@@ -3,13 +3,17 @@
 //! Each cut is written after everything that it needs, and a pin after its cut. So the copy is a usable archive at every moment, and its
 //! newest cut tells where to continue. Nothing is deleted, and only the first floor is copied: the copy has a window of its own, which no
 //! expiry of the source can shorten. Its own expiry spares a cut only once the pin has arrived, so what that cut lacks then is copied again.
+//!
+//! The pin of a [`Rival`] is written before any cut after its own, so that an unfinished copy does not offer those as undisputed.
 
 use crate::calls::concurrently;
+use crate::chain::Link;
 use crate::error::{ArchiveError, Result, tolerate};
 use crate::history::Archive;
 use crate::limits::{FINDINGS_MAX, OBJECT_BYTES_MAX, PACKS_IN_FLIGHT};
 use crate::names::{Kind, Original, last_part};
 use crate::pb;
+use crate::rivals::Rival;
 use crate::stand_ins::COPIES;
 use crate::store::Store;
 use crate::walk::{Amount, OnProgress, Step, Subject, Walk};
@@ -107,7 +111,7 @@ impl Copier {
             self.pins.clear();
         }
         let position = position.filter(|_| has_last);
-        let pins = self.new_pins(copied).await?;
+        let mut pins = self.new_pins(copied).await?;
         let stores = &self.stores;
         let newest = stores.from.newest_cut().await?.unwrap_or(0);
         let mut position = match position.and_then(|mut position| position.walk.extend(newest).then_some(position)) {
@@ -126,8 +130,17 @@ impl Copier {
             stores.copy_pinned(pin.cut, copied).await?;
         }
         let first = position.next;
-        while let Some(last) = stores.copy_steps(&mut position.walk, Some(position.next), copied).await? {
-            position.next = position.next.max(last + 1);
+        while let Some(cuts) = stores.copy_needs(&mut position.walk, Some(position.next), copied).await? {
+            for link in cuts {
+                let number = *link.numbers.start();
+                while let Some(index) = pins.iter().position(|pin| pin.is_of_rival && pin.cut < number) {
+                    let pin = pins.remove(index);
+                    stores.copy_pin(&pin, copied).await?;
+                    self.pins.extend(pin.objects);
+                }
+                stores.copy_cut(&link, copied).await?;
+                position.next = position.next.max(link.numbers.end() + 1);
+            }
             progress(copied.copied.progress(position.next - first, (newest + 1).saturating_sub(first)));
         }
         for pin in pins {
@@ -173,7 +186,8 @@ impl Copier {
                 if !is_copied {
                     settled.retain(|name| !objects.contains(name));
                     let released = from.releases(&pinning.name).await?;
-                    pins.push(NewPin { cut, released, objects });
+                    let is_of_rival = Rival::of_pin(&pinning.name).is_some();
+                    pins.push(NewPin { cut, is_of_rival, released, objects });
                 }
             }
             self.pins.extend(settled);
@@ -185,6 +199,7 @@ impl Copier {
 /// A pinned cut, with the releases of its name.
 struct NewPin {
     cut: u64,
+    is_of_rival: bool,
     released: Vec<String>,
     /// Its pin and then its witness.
     objects: Vec<String>,
@@ -262,7 +277,11 @@ impl Stores {
         }
         let (needed, damage) = self.from.cuts_of_pin(cut, floor - 1).await?;
         let mut walk = Walk::begin(&self.from, needed.clone(), 0).await?;
-        while self.copy_steps(&mut walk, None, copied).await?.is_some() {}
+        while let Some(cuts) = self.copy_needs(&mut walk, None, copied).await? {
+            for link in cuts {
+                self.copy_cut(&link, copied).await?;
+            }
+        }
         // It has the spare of the last one, unless release 0.3 has expired it.
         if needed.end() + 1 < floor {
             let outcome = self.copy_object(&self.from.names().cut(needed.end() + 1)).await?;
@@ -290,9 +309,9 @@ impl Stores {
         Ok(())
     }
 
-    /// Copies the next few steps, and returns the last cut among them, or 0. `window` is the cut that they are copied for, unless a pin
-    /// keeps them.
-    async fn copy_steps(&self, walk: &mut Walk, window: Option<u64>, copied: &mut Copied) -> Result<Option<u64>> {
+    /// Copies what the next few steps need, and returns the cuts among them, which can then be written. `window` is the cut that they are
+    /// copied for, unless a pin keeps them.
+    async fn copy_needs(&self, walk: &mut Walk, window: Option<u64>, copied: &mut Copied) -> Result<Option<Vec<Link>>> {
         let steps = walk.next_steps().await?;
         if steps.is_empty() {
             return Ok(None);
@@ -303,11 +322,12 @@ impl Stores {
             is_damaged |= outcome.damage.is_some();
             copied.add(outcome);
         }
+        drop(outcomes);
         let mut cuts = Vec::new();
-        for step in &steps {
-            if let Subject::Cut(cut) = &step.subject {
+        for step in steps {
+            if let Subject::Cut(cut) = step.subject {
                 is_damaged |= cut.link.cut.is_err() || cut.link.flaw.is_some();
-                cuts.push(&cut.link);
+                cuts.push(cut.link);
             }
         }
         if let Some(cut) = window.filter(|_| is_damaged)
@@ -315,24 +335,24 @@ impl Stores {
         {
             return Err(ArchiveError::Conflict(format!("cut {cut} has expired while it was copied; copy again")));
         }
-        let mut last = 0;
-        for link in cuts {
-            let name = self.from.names().cut(*link.numbers.start());
-            let written = match &link.object {
-                Some(object) => Vec::from_iter(self.write(&name, object).await?),
-                None => {
-                    let stand_ins = self.copy_stand_ins(&Original::cut(*link.numbers.start()), usize::MAX).await?.1;
-                    [stand_ins, self.copy_object(&name).await?.written].concat()
-                }
-            };
-            copied.cuts += u64::from(!written.is_empty());
-            copied.add(Outcome {
-                written,
-                damage: link.fork.as_ref().or(link.cut.as_ref().err()).or(link.flaw.as_ref()).cloned(),
-            });
-            last = *link.numbers.end();
-        }
-        Ok(Some(last))
+        Ok(Some(cuts))
+    }
+
+    async fn copy_cut(&self, link: &Link, copied: &mut Copied) -> Result<()> {
+        let name = self.from.names().cut(*link.numbers.start());
+        let written = match &link.object {
+            Some(object) => Vec::from_iter(self.write(&name, object).await?),
+            None => {
+                let stand_ins = self.copy_stand_ins(&Original::cut(*link.numbers.start()), usize::MAX).await?.1;
+                [stand_ins, self.copy_object(&name).await?.written].concat()
+            }
+        };
+        copied.cuts += u64::from(!written.is_empty());
+        copied.add(Outcome {
+            written,
+            damage: link.fork.as_ref().or(link.cut.as_ref().err()).or(link.flaw.as_ref()).cloned(),
+        });
+        Ok(())
     }
 
     /// Copies the maps that end at these cuts. They are not checked, since nothing depends on them.

@@ -1,7 +1,7 @@
 //! Copies to another store: complete, interrupted, and following.
 
 use super::*;
-use crate::Copied;
+use crate::{Copied, Rival};
 use bytes::Bytes;
 
 fn copy(archive: &Archive, to: &Arc<MemoryStore>) -> Result<Copied> {
@@ -49,6 +49,33 @@ fn an_interrupted_copy_leaves_a_usable_archive_and_continues() {
         }
         copy(&story.scribe.archive, &to).unwrap();
         assert_eq!(objects(&to), objects(&story.scribe.store), "after {changes}");
+    }
+}
+
+#[test]
+fn an_interrupted_copy_offers_no_cut_that_the_source_disputes() {
+    for has_left_window in [false, true] {
+        let story = Story::long(if has_left_window { 24 } else { 12 });
+        story.pin(&Rival { last_own: 7, seen: 9 }.pin_name(), 7, 0);
+        if has_left_window {
+            assert_eq!(expire(&story.scribe.archive, 1000).unwrap().floor, 21);
+            story.scribe.store.remove(&story.scribe.archive.names().note(1));
+        }
+        for changes in 0..story.names("/").len() as u64 {
+            let to = MemoryStore::new();
+            fail_after_changes(&to, changes);
+            assert!(copy(&story.scribe.archive, &to).is_err(), "after {changes}");
+            to.set_faults(|_, _| None);
+            let archive = story.open(&to).unwrap();
+            assert_eq!(verify(&archive, false), [], "after {changes}");
+            match choose(&archive, &wanted(Moment::Latest)) {
+                Ok(chosen) => assert!(chosen.state.head().number <= 7, "after {changes}"),
+                Err(ArchiveError::Conflict(why)) => assert!(why.contains("rival-7-9"), "{why}"),
+                refused => assert_not_in_backup(refused, "cut"),
+            }
+            copy(&story.scribe.archive, &to).unwrap();
+            assert_eq!(objects(&to), objects(&story.scribe.store), "after {changes}");
+        }
     }
 }
 
