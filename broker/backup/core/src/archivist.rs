@@ -379,18 +379,20 @@ impl Archivist {
         (self.step, self.work) = (Step::Loading, Work::default());
     }
 
-    fn resume_from(&mut self, Loaded { head, hash, message, state, anchored }: Loaded, is_recovered: bool, now: Now) {
+    fn resume_from(&mut self, loaded: Loaded, is_recovered: bool, now: Now) {
+        let Loaded { head, hash, message, last_readable, state, anchored } = loaded;
         let (lineage, cut) = (self.lineage(), head.number);
         if state.is_some() && lineage.is_of_successor(&head) {
             return self.halt(format!("a later archivist has written cut {cut}"));
         }
-        if lineage.is_foreign(&head) {
+        let readable = last_readable.as_deref().unwrap_or(&head);
+        if lineage.is_foreign(readable) {
             if state.is_some() {
                 let reason =
                     format!("cut {cut} was written by another cluster, such as a clone of this one or its original");
                 return self.halt_for_rival(reason, &head, now);
             }
-            self.take_over_from_rival(&head, now);
+            self.take_over_from_rival(readable, cut, now);
         }
         self.own_upto.get_or_insert(head.number + 1);
         self.status.loaded(&head, state.as_ref(), now);

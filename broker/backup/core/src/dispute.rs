@@ -13,11 +13,13 @@ pub struct Dispute {
     pub(crate) lineage: Lineage,
     /// The cut that the archivist could not continue, without rows and groups.
     pub(crate) head: pb::Cut,
+    /// The newest cut at that time. It is a later one only if those after `head` are damaged.
+    pub(crate) seen: u64,
 }
 
 /// Returns all rivals that the store then has.
 pub(crate) async fn pin(archive: &Archive, dispute: &Dispute) -> Result<Vec<Rival>, ArchiveError> {
-    let (floor, seen) = (archive.floor().await?, dispute.head.number);
+    let (floor, seen) = (archive.floor().await?, dispute.seen);
     let last_own = last_own(archive, dispute, floor).await?;
     let mut rivals = archive.rivals().await?;
     // Each further archivist of a halted cluster finds the same, also after its last own cut has left the window.
@@ -25,7 +27,8 @@ pub(crate) async fn pin(archive: &Archive, dispute: &Dispute) -> Result<Vec<Riva
     if rivals.iter().any(|known| is_same(known) && known.disputes(&dispute.head)) {
         return Ok(rivals);
     }
-    let cut = last_complete(archive, if last_own == 0 { seen.max(floor) } else { last_own }, floor).await?;
+    let cut =
+        last_complete(archive, if last_own == 0 { dispute.head.number.max(floor) } else { last_own }, floor).await?;
     let rival = Rival { last_own, seen };
     archive.pin(&pb::Pin { name: rival.pin_name(), cut, lasts_ms: 0, hash: None }).await?;
     rivals.push(rival);
@@ -34,7 +37,7 @@ pub(crate) async fn pin(archive: &Archive, dispute: &Dispute) -> Result<Vec<Riva
 
 /// 0 if the window has none, or if the authors do not show where the clusters have parted.
 async fn last_own(archive: &Archive, dispute: &Dispute, floor: u64) -> Result<u64, ArchiveError> {
-    let Dispute { lineage, head } = dispute;
+    let Dispute { lineage, head, .. } = dispute;
     if !lineage.is_foreign(head) {
         return Ok(0);
     }

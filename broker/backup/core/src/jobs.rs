@@ -100,6 +100,8 @@ pub struct Loaded {
     pub(crate) hash: CutHash,
     /// Of the newest cut, for its spare. Empty if it is damaged.
     pub(crate) message: Bytes,
+    /// For a take-over whose newest cut is damaged: the newest one that still shows its author, without rows and groups.
+    pub(crate) last_readable: Option<Box<Cut>>,
     /// None after a take-over.
     pub(crate) state: Option<State>,
     /// If a recovery has lost the newest cut's anchor: as of the last cut whose anchor is left.
@@ -162,14 +164,17 @@ async fn load(archive: &Archive, taking_over: Option<u64>) -> Result<Loaded, Api
     };
     if let Some(term_id) = taking_over {
         // A take-over also gets a backup going again whose newest cuts are damaged.
-        let (cut, hash, message) = match archive.readable_cut(number).await? {
-            Some(stored) if stored.cut.number == number => (stored.cut, stored.hash, stored.message),
-            Some(earlier) => (Cut { author: None, ..earlier.cut }, CutHash::default(), Bytes::new()),
-            None => (Cut::default(), CutHash::default(), Bytes::new()),
+        let (cut, hash, message, last_readable) = match archive.readable_cut(number).await? {
+            Some(stored) if stored.cut.number == number => (stored.cut, stored.hash, stored.message, None),
+            Some(earlier) => {
+                let earlier = Cut { topics: Vec::new(), groups: Vec::new(), ..earlier.cut };
+                (Cut { author: None, ..earlier.clone() }, CutHash::default(), Bytes::new(), Some(Box::new(earlier)))
+            }
+            None => (Cut::default(), CutHash::default(), Bytes::new(), None),
         };
         if cut.author.is_none_or(|author| author.term_id != term_id) {
             let head = Cut { number, topics: Vec::new(), groups: Vec::new(), ..cut };
-            return Ok(Loaded { head, hash, message, state: None, anchored: None });
+            return Ok(Loaded { head, hash, message, last_readable, state: None, anchored: None });
         }
     }
     let newest = archive.read_cut(number).await?;
@@ -178,6 +183,7 @@ async fn load(archive: &Archive, taking_over: Option<u64>) -> Result<Loaded, Api
         head: state.head().clone(),
         hash: state.hash(),
         message: newest.message,
+        last_readable: None,
         state: Some(state),
         anchored: None,
     })

@@ -54,18 +54,19 @@ impl Archivist {
     /// Halts, because this cut has the data of another cluster.
     pub(super) fn halt_for_rival(&mut self, reason: String, head: &pb::Cut, now: Now) {
         self.halt(reason);
-        self.dispute(head, now.mono + RIVAL_WAIT_MS);
+        self.dispute(head, head.number, now.mono + RIVAL_WAIT_MS);
     }
 
     /// Takes over from the cluster that has written this cut. The next archivist cannot see that, so the pin waits only if it has to.
-    pub(super) fn take_over_from_rival(&mut self, head: &pb::Cut, now: Now) {
+    /// Any cuts after it, up to `seen`, are damaged.
+    pub(super) fn take_over_from_rival(&mut self, head: &pb::Cut, seen: u64, now: Now) {
         let wait_ms = if self.lineage().is_ahead(head) { RIVAL_WAIT_MS } else { 0 };
-        self.dispute(head, now.mono + wait_ms);
+        self.dispute(head, seen, now.mono + wait_ms);
     }
 
-    fn dispute(&mut self, head: &pb::Cut, at: Millis) {
+    fn dispute(&mut self, head: &pb::Cut, seen: u64, at: Millis) {
         if head.number > 0 {
-            self.rivals.unpinned = Some((Dispute { lineage: self.lineage(), head: head.clone() }, at));
+            self.rivals.unpinned = Some((Dispute { lineage: self.lineage(), head: head.clone(), seen }, at));
         }
     }
 

@@ -15,6 +15,12 @@ fn rivals(world: &World) -> Vec<Rival> {
     block_on(world.archive.rivals()).unwrap()
 }
 
+fn damage(world: &World, cut: u64) {
+    let ending = format!("/cuts/000000/000/{cut:012}");
+    let name = world.store.names().into_iter().find(|name| name.ends_with(&ending)).unwrap();
+    world.store.put(&name, world.store.get(&name).unwrap().slice(1..));
+}
+
 /// An original with the cuts 1 and 2, and a clone with the records of cut 1 that has written the cuts 3 to 23 after `dc failover`.
 fn overtaken() -> (World, Running, World, Running) {
     let mut original = World::new(1, SMALL);
@@ -77,6 +83,36 @@ fn a_take_over_ends_the_dispute_for_its_own_cuts_but_not_for_those_in_between() 
     assert_eq!(original.problems(&running), [SUPERSEDED]);
     assert!(original.restored(Moment::Latest) == original.records());
     assert!(matches!(choose(&original, Moment::Time(clone.now.wall)), Err(ArchiveError::Conflict(_))));
+}
+
+#[test]
+fn a_take_over_disputes_the_cuts_of_a_clone_whose_newest_one_is_damaged() {
+    for has_lost_own_cuts in [false, true] {
+        let (mut original, _, clone, _) = overtaken();
+        let seen = clone.newest_cut();
+        for cut in if has_lost_own_cuts { vec![1, 2, seen] } else { vec![seen] } {
+            damage(&original, cut);
+        }
+        original.now.mono += INTERVAL_MS;
+        original.now.wall = original.now.mono;
+        let mut running = original.begin_term(true);
+        original.run(&mut running, INTERVAL_MS);
+        let rival = Rival { last_own: if has_lost_own_cuts { 0 } else { 2 }, seen };
+        assert_eq!(rivals(&original), [rival]);
+        assert!(rival.disputes(&block_on(original.archive.read_cut(seen - 1)).unwrap().cut));
+        assert!(original.restored(Moment::Latest) == original.records());
+    }
+}
+
+#[test]
+fn a_take_over_from_a_damaged_cut_of_the_same_cluster_disputes_nothing() {
+    let mut world = World::new(1, SMALL);
+    let mut running = world.appoint();
+    world.round(&mut running);
+    damage(&world, world.newest_cut());
+    let mut running = world.begin_term(true);
+    world.run(&mut running, INTERVAL_MS + RIVAL_WAIT_MS);
+    assert_eq!(rivals(&world), []);
 }
 
 #[test]
