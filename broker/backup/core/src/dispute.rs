@@ -15,21 +15,26 @@ pub struct Dispute {
     pub(crate) head: pb::Cut,
     /// The newest cut at that time. It is a later one only if those after `head` are damaged.
     pub(crate) seen: u64,
+    /// Whether `head` has records that the cluster's logs lack. The backup may be the only place that still has them.
+    pub(crate) has_lost_records: bool,
 }
 
 /// Returns all rivals that the store then has.
 pub(crate) async fn pin(archive: &Archive, dispute: &Dispute) -> Result<Vec<Rival>, ArchiveError> {
     let (floor, seen) = (archive.floor().await?, dispute.seen);
     let last_own = last_own(archive, dispute, floor).await?;
-    let mut rivals = archive.rivals().await?;
-    // Each further archivist of a halted cluster finds the same, also after its last own cut has left the window.
-    let is_same = |known: &Rival| known.last_own == last_own || (last_own == 0 && known.last_own < floor);
+    let (rival, mut rivals) = (Rival { last_own, seen }, archive.rivals().await?);
+    // Each further archivist of a halted cluster finds the same, also after its last own cut has left the window. But the pin of
+    // an earlier cut does not keep the records that have been lost since.
+    let is_same = |known: &Rival| match dispute.has_lost_records {
+        true => *known == rival,
+        false => known.last_own == last_own || (last_own == 0 && known.last_own < floor),
+    };
     if rivals.iter().any(|known| is_same(known) && known.disputes(&dispute.head)) {
         return Ok(rivals);
     }
     let cut =
         last_complete(archive, if last_own == 0 { dispute.head.number.max(floor) } else { last_own }, floor).await?;
-    let rival = Rival { last_own, seen };
     archive.pin(&pb::Pin { name: rival.pin_name(), cut, lasts_ms: 0, hash: None }).await?;
     rivals.push(rival);
     Ok(rivals)

@@ -114,10 +114,7 @@ impl Archivist {
         for report in reports {
             match self.take_report(marks, report) {
                 Ok(is_progress) => has_progress |= is_progress,
-                Err(reason) => {
-                    let head = self.work.head.clone();
-                    return self.halt_for_rival(reason, &head, now);
-                }
+                Err(reason) => return self.halt_for_lost_records(reason, now),
             }
         }
         let peer = self.work.peers.entry(from).or_default();

@@ -54,19 +54,30 @@ impl Archivist {
     /// Halts, because this cut has the data of another cluster.
     pub(super) fn halt_for_rival(&mut self, reason: String, head: &pb::Cut, now: Now) {
         self.halt(reason);
-        self.dispute(head, head.number, now.mono + RIVAL_WAIT_MS);
+        self.pin_later(self.dispute(head), now.mono + RIVAL_WAIT_MS);
+    }
+
+    /// Halts, because the newest cut has records that the logs lack.
+    pub(super) fn halt_for_lost_records(&mut self, reason: String, now: Now) {
+        let dispute = Dispute { has_lost_records: true, ..self.dispute(&self.work.head) };
+        self.halt(reason);
+        self.pin_later(dispute, now.mono + RIVAL_WAIT_MS);
     }
 
     /// Takes over from the cluster that has written this cut. The next archivist cannot see that, so the pin waits only if it has to.
     /// Any cuts after it, up to `seen`, are damaged.
     pub(super) fn take_over_from_rival(&mut self, head: &pb::Cut, seen: u64, now: Now) {
         let wait_ms = if self.lineage().is_ahead(head) { RIVAL_WAIT_MS } else { 0 };
-        self.dispute(head, seen, now.mono + wait_ms);
+        self.pin_later(Dispute { seen, ..self.dispute(head) }, now.mono + wait_ms);
     }
 
-    fn dispute(&mut self, head: &pb::Cut, seen: u64, at: Millis) {
-        if head.number > 0 {
-            self.rivals.unpinned = Some((Dispute { lineage: self.lineage(), head: head.clone(), seen }, at));
+    fn dispute(&self, head: &pb::Cut) -> Dispute {
+        Dispute { lineage: self.lineage(), head: head.clone(), seen: head.number, has_lost_records: false }
+    }
+
+    fn pin_later(&mut self, dispute: Dispute, at: Millis) {
+        if dispute.head.number > 0 {
+            self.rivals.unpinned = Some((dispute, at));
         }
     }
 

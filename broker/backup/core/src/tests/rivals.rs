@@ -2,6 +2,7 @@
 
 use archive::testing::block_on;
 use archive::{ArchiveError, Chosen, Moment, Rival, Topics, Wanted};
+use protocol::rpc::pb::archive::v1::Pin;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World};
 use crate::limits::{RIVAL_WAIT_MS, RIVALS_LIST_MS};
@@ -126,6 +127,25 @@ fn a_cluster_whose_logs_lack_records_keeps_the_cut_that_has_them() {
     world.run(&mut running, RIVAL_WAIT_MS);
     assert!(matches!(choose(&world, Moment::Latest), Err(ArchiveError::Conflict(_))));
     assert!(world.restored(Moment::Pin("rival-0-1".to_owned())) == before);
+}
+
+#[test]
+fn the_pin_of_an_earlier_dispute_does_not_stand_in_for_the_cut_with_the_lacking_records() {
+    let mut world = World::new(1, SMALL);
+    world.produce(0, 40);
+    let mut running = world.appoint();
+    let earlier = Rival { last_own: 0, seen: 1 };
+    block_on(world.archive.pin(&Pin { name: earlier.pin_name(), cut: 1, lasts_ms: 0, hash: None })).unwrap();
+    world.produce(0, 10);
+    world.round(&mut running);
+    let (before, later) = (world.records(), Rival { last_own: 0, seen: world.newest_cut() });
+    world.log(0).epochs.truncate(45);
+    for _ in 0..2 {
+        let mut running = world.appoint();
+        world.run(&mut running, RIVAL_WAIT_MS);
+        assert_eq!(rivals(&world), [earlier, later]);
+    }
+    assert!(world.restored(Moment::Pin(later.pin_name())) == before);
 }
 
 #[test]
