@@ -4,7 +4,8 @@
 //! newest cut tells where to continue. Nothing is deleted, and only the first floor is copied: the copy has a window of its own, which no
 //! expiry of the source can shorten. Its own expiry spares a cut only once the pin has arrived, so what that cut lacks then is copied again.
 //!
-//! The pin of a [`Rival`] is written before any cut after its own, so that an unfinished copy does not offer those as undisputed.
+//! The pin of a [`Rival`] is written before any cut after its own, so that an unfinished copy does not offer those as undisputed. One that
+//! disputes its own cut and those before is the only pin that precedes its cut. Its witness still follows.
 
 use crate::calls::concurrently;
 use crate::chain::Link;
@@ -129,11 +130,16 @@ impl Copier {
         for pin in &pins {
             stores.copy_pinned(pin.cut, copied).await?;
         }
+        for pin in pins.iter().filter(|pin| pin.rival.is_some_and(|rival| rival.last_own < pin.cut)) {
+            if let Some(name) = pin.objects.first() {
+                copied.add(stores.copy_object(name).await?);
+            }
+        }
         let first = position.next;
         while let Some(cuts) = stores.copy_needs(&mut position.walk, Some(position.next), copied).await? {
             for link in cuts {
                 let number = *link.numbers.start();
-                while let Some(index) = pins.iter().position(|pin| pin.is_of_rival && pin.cut < number) {
+                while let Some(index) = pins.iter().position(|pin| pin.rival.is_some() && pin.cut < number) {
                     let pin = pins.remove(index);
                     stores.copy_pin(&pin, copied).await?;
                     self.pins.extend(pin.objects);
@@ -179,15 +185,16 @@ impl Copier {
                 let mut objects =
                     Vec::from_iter(pinning.pin.as_ref().is_ok_and(|pin| pin.cut == cut).then(|| own.clone()));
                 objects.extend(pinning.witnesses.get(&cut).map(|witness| witness.name.clone()));
-                let mut is_copied = true;
+                // The pin of a rival may have preceded its cut, and the copy's expiry may have added the witness.
+                let rival = Rival::of_pin(&pinning.name);
+                let mut is_copied = rival.is_none() || self.stores.to.is_present(cut).await?;
                 for name in &objects {
                     is_copied &= self.stores.is_copied(name).await?;
                 }
                 if !is_copied {
                     settled.retain(|name| !objects.contains(name));
                     let released = from.releases(&pinning.name).await?;
-                    let is_of_rival = Rival::of_pin(&pinning.name).is_some();
-                    pins.push(NewPin { cut, is_of_rival, released, objects });
+                    pins.push(NewPin { cut, rival, released, objects });
                 }
             }
             self.pins.extend(settled);
@@ -199,7 +206,7 @@ impl Copier {
 /// A pinned cut, with the releases of its name.
 struct NewPin {
     cut: u64,
-    is_of_rival: bool,
+    rival: Option<Rival>,
     released: Vec<String>,
     /// Its pin and then its witness.
     objects: Vec<String>,

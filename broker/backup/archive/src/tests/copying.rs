@@ -80,6 +80,24 @@ fn an_interrupted_copy_offers_no_cut_that_the_source_disputes() {
 }
 
 #[test]
+fn an_interrupted_copy_offers_no_cut_if_the_source_disputes_them_all() {
+    let story = Story::long(12);
+    story.pin(&Rival { last_own: 0, seen: 9 }.pin_name(), 9, 0);
+    for changes in 0..story.names("/").len() as u64 {
+        let to = MemoryStore::new();
+        fail_after_changes(&to, changes);
+        assert!(copy(&story.scribe.archive, &to).is_err(), "after {changes}");
+        to.set_faults(|_, _| None);
+        match choose(&story.open(&to).unwrap(), &wanted(Moment::Latest)) {
+            Err(ArchiveError::Conflict(why)) => assert!(why.contains("rival-0-9"), "{why}"),
+            refused => assert_not_in_backup(refused, "cut"),
+        }
+        copy(&story.scribe.archive, &to).unwrap();
+        assert_eq!(objects(&to), objects(&story.scribe.store), "after {changes}");
+    }
+}
+
+#[test]
 fn a_copy_follows_through_an_outage_and_keeps_what_the_source_expires() {
     let (mut story, to) = (Story::new(true), MemoryStore::new());
     let archive = story.scribe.archive.clone();
