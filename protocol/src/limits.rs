@@ -55,6 +55,10 @@ pub const PURGED_COPIES_MAX: usize = 1_000;
 /// copies the list.
 pub const PURGED_TOPICS_MAX: usize = 10_000;
 
+/// Deleted topics that a heartbeat offers for discarding, 18 bytes each. The controller discards no more at a time, and later heartbeats
+/// name the next ones.
+pub const DISCARDABLE_TOPICS_MAX: usize = 100;
+
 /// The first leader epoch of a restored partition is one of so many, at random, from half of [`LINK_EPOCH_GAP`] above the backup's. That
 /// is above those of the original cluster, and leaves an eighth of the gap below those of its mirror.
 pub const RESTORE_EPOCH_CHOICES: u32 = 3 << 17;

@@ -188,6 +188,9 @@ pub const STUCK_FORGOTTEN_MS: Millis = 600_000;
 pub const LOAD_ROUND_MS: Millis = 2_000;
 /// Replicas whose load a shard measures in one round of housekeeping: less than a millisecond's work.
 pub const LOADS_PER_HOUSEKEEPING: usize = 1_000;
+/// Time between two searches for deleted topics that would make room on a short disk, ms. A search may read a file for each of their
+/// logs, and has to be repeated before the controller discards again.
+pub const DISCARDABLE_CHECK_MS: Millis = 1_000;
 /// Time over which byte rates are averaged, ms: a burst should not make the balancer move anything.
 pub const LOAD_WINDOW_MS: Millis = 60_000;
 /// A replica's size is reported again once it has changed by this many percent, and by this many bytes: well within the

@@ -23,7 +23,7 @@ use super::membership::standing::Watch;
 use super::progress::ScanProgress;
 use clocks::Clocks;
 use protocol::error::ApiError;
-use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, Millis, TopicPartition};
+use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::brokers::{Broker, BrokerState};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::BrokerRef;
@@ -81,6 +81,8 @@ pub struct Sessions {
     pub(super) last_deletion: BatchNo,
     /// Brokers whose last heartbeat reported low disk space.
     pub(super) short_of_room: BTreeSet<BrokerId>,
+    /// The deleted topics whose discarding would make room on those brokers. Brokers of release 0.3 do not say.
+    pub(super) discardable: BTreeMap<BrokerId, Vec<TopicId>>,
     pub(super) clocks: Clocks,
     reports: Reports,
     /// Restart proofs. A broker whose image shows that its proof is still needed sends it again to a new controller.
@@ -301,6 +303,14 @@ impl Sessions {
         }
     }
 
+    /// Records the deleted topics that a heartbeat has offered for discarding. Call it after [`Self::on_disk_room`].
+    pub fn on_discardable(&mut self, broker: BrokerId, topics: Option<Vec<TopicId>>) {
+        match topics.filter(|_| self.short_of_room.contains(&broker)) {
+            Some(topics) => self.discardable.insert(broker, topics),
+            None => self.discardable.remove(&broker),
+        };
+    }
+
     /// The time to record for something that is decided now. It is this controller's, unless most clocks disagree.
     pub(crate) fn date(&self, now: Now) -> Millis {
         self.clocks.event_date(now, now.wall)
@@ -361,6 +371,7 @@ impl Sessions {
     }
 
     fn forget_reports(&mut self, broker: BrokerId) {
+        self.discardable.remove(&broker);
         self.short_of_room.remove(&broker);
         self.proofs.remove(&broker);
         for ends in self.log_ends.values_mut() {

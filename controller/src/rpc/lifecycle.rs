@@ -203,6 +203,7 @@ impl Heartbeats {
         self.context.health.heard_of_links(&image, broker, &request.links);
         let vitals = request.report.as_ref().map(lifecycle_wire::vitals).transpose()?;
         let (loads, from) = (lifecycle_wire::loads(&request.loads)?, BrokerRef { broker, epoch: heartbeat.epoch });
+        let discardable = request.discardable.as_ref().map(lifecycle_wire::discardable).transpose()?;
         let mut sessions = self.context.decider.sessions().lock();
         if let Some(vitals) = vitals {
             sessions.on_vitals(&image, from, vitals, clock::now());
@@ -214,6 +215,7 @@ impl Heartbeats {
             sessions.on_backup_report(&image, from, report, clock::now());
         }
         sessions.on_disk_room(broker, request.short_of_room);
+        sessions.on_discardable(broker, discardable);
         sessions.on_clock(ClockOwner::Broker(broker), wall, clock::now());
         drop(sessions);
         // What a broker of another incarnation has applied says nothing about this one.

@@ -3,7 +3,8 @@
 use crate::decide::command::*;
 use crate::limits::{HEARTBEAT_LOADS_MAX, HEARTBEAT_UNREACHABLE_MAX, REPORTED_BYTES_MAX};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BatchNo, BrokerEpoch, LeaderEpoch, PartitionEpoch, TopicPartition};
+use protocol::ids::{BatchNo, BrokerEpoch, LeaderEpoch, PartitionEpoch, TopicId, TopicPartition};
+use protocol::limits::DISCARDABLE_TOPICS_MAX;
 use protocol::locality::Locality;
 use protocol::metadata::brokers::BrokerView;
 use protocol::metadata::record::NamedListener;
@@ -131,6 +132,11 @@ pub(crate) fn loads(topics: &[wire::TopicLoads]) -> Converted<Vec<(TopicPartitio
     replicas.map(load).collect()
 }
 
+pub(crate) fn discardable(topics: &wire::DiscardableTopics) -> Converted<Vec<TopicId>> {
+    check_count("discardable", topics.topic_ids.len(), DISCARDABLE_TOPICS_MAX)?;
+    topics.topic_ids.iter().map(|id| convert::topic_id(id)).collect()
+}
+
 fn proposal(wire: wire::AlterPartition) -> Converted<AlterPartition> {
     let member = |m: &wire::IsrMember| Ok((convert::broker_id("new_isr", m.broker_id)?, BrokerEpoch(m.broker_epoch)));
     Ok(AlterPartition {
@@ -173,7 +179,7 @@ pub(crate) fn report_log_ends(request: wire::ReportLogEndsRequest) -> Converted<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::ids::{BrokerId, TopicId};
+    use protocol::ids::BrokerId;
     use uuid::Uuid;
 
     #[test]
@@ -190,6 +196,15 @@ mod tests {
         let expected = Vitals { disk_stall_ms: 1, sync_ms: 2, shard_stall_ms: 3, unreachable, ..Vitals::default() };
         assert_eq!(vitals(&report(1)), Ok(expected));
         assert_eq!(vitals(&report(HEARTBEAT_UNREACHABLE_MAX + 1)).expect_err("too many").field, "unreachable");
+    }
+
+    #[test]
+    fn discardable_topics_are_limited_in_number() {
+        let topic = TopicId(Uuid::from_u128(7));
+        let read =
+            |count| discardable(&wire::DiscardableTopics { topic_ids: vec![convert::topic_id_bytes(topic); count] });
+        assert_eq!(read(DISCARDABLE_TOPICS_MAX), Ok(vec![topic; DISCARDABLE_TOPICS_MAX]));
+        assert_eq!(read(DISCARDABLE_TOPICS_MAX + 1).expect_err("too many").field, "discardable");
     }
 
     #[test]

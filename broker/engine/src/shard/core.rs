@@ -6,6 +6,7 @@
 mod backup;
 mod compactions;
 mod damage;
+mod discardable;
 mod foreign;
 mod images;
 mod lending;
@@ -40,6 +41,7 @@ use crate::metrics::{Gauges, RETENTION_UNBELIEVED_MS};
 use crate::partition::io::{Need, PartitionInstance, PartitionIo, RegistryEntry, Subscription};
 use crate::partition::notices::Notice;
 use crate::partition::{FoundOffset, OffsetQuestion, Opened, Partition, flushed_too_late};
+use crate::vitals::discardable::DeletedTopic;
 use broker_replica::RoleName;
 use broker_replica::effect::ProduceOutcome;
 use broker_replica::input::{Acks, FollowerLog, Input, IsrOutcome, Produce, RequestId, ToFollower};
@@ -87,6 +89,12 @@ pub trait CoreIo: PartitionIo {
     fn report_compaction(&mut self, _shard: usize, _notices: Vec<Notice>) {}
     /// A replica's load has changed noticeably. None: the replica is gone.
     fn report_load(&mut self, _at: TopicPartition, _load: Option<Load>) {}
+    /// Whether the heartbeats say that the disk is short of room.
+    fn is_disk_short(&self) -> bool {
+        false
+    }
+    /// Replaces the deleted topics whose discarding would make room on this shard. None: it has not looked.
+    fn report_discardable(&mut self, _shard: usize, _topics: Option<Vec<DeletedTopic>>) {}
     /// The observers of a partition to which consumers may be sent; see [`broker_replica::Replica::current_observers`].
     fn report_observers(&mut self, _at: TopicPartition, _observers: Vec<(BrokerId, Millis)>) {}
 }
@@ -156,6 +164,7 @@ pub struct ShardCore<Io> {
 struct Housekeeping {
     next: Millis,
     report_at: Millis,
+    discardable_at: Millis,
     /// When retention ran last; a shorter interval counts at once.
     retained_at: Millis,
     clock: ClusterClock,
@@ -191,6 +200,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             housekeeping: Housekeeping {
                 next: now,
                 report_at: now,
+                discardable_at: now,
                 retained_at: now,
                 clock: ClusterClock::default(),
                 gauges: Gauges::default(),
@@ -586,6 +596,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         self.check_busy();
         self.partitions.remember_ends(now);
         self.measure_loads(now.at);
+        self.report_discardable(now.at);
         if now.at >= self.housekeeping.report_at {
             self.housekeeping.report_at = now.at + limits::REPORT_AGAIN_MS;
             self.report_log_ends();

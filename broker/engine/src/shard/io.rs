@@ -51,6 +51,7 @@ use crate::shard::controller_queue::ControllerQueue;
 use crate::time::lease_cell::LeaseCell;
 use crate::time::wall_clock::WallClock;
 use crate::vitals::Monitor;
+use crate::vitals::discardable::DeletedTopic;
 use crate::vitals::progress::Progress;
 use broker_replica::Checkpoint;
 use broker_replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
@@ -580,6 +581,14 @@ impl CoreIo for ShardIo {
         let is_compacted = || self.image.topic_config(at.topic).compaction.is_some();
         let rate = load.map(|load| load.in_bytes_per_second).filter(|rate| *rate > 0 && is_compacted());
         self.services.compactor.set_written(at, rate);
+    }
+
+    fn is_disk_short(&self) -> bool {
+        self.services.disk.is_short()
+    }
+
+    fn report_discardable(&mut self, shard: usize, topics: Option<Vec<DeletedTopic>>) {
+        self.services.vitals.discardable.set(shard, topics);
     }
 
     fn report_observers(&mut self, at: TopicPartition, observers: Vec<(BrokerId, Millis)>) {

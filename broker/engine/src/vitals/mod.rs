@@ -3,6 +3,7 @@
 //!
 //! No lock here is ever held during I/O, so a thread that hangs on the disk cannot hold up a heartbeat.
 
+pub mod discardable;
 mod link_trial;
 pub mod load;
 pub mod meter;
@@ -18,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 use transport::clock;
 
+use discardable::DiscardableTable;
 use link_trial::LinkTrial;
 use load::LoadTable;
 use progress::Threads;
@@ -30,6 +32,7 @@ pub struct Monitor {
     pub disk: Threads,
     pub shards: Threads,
     pub loads: LoadTable,
+    pub discardable: DiscardableTable,
     /// The durable counter that tells this disk from older copies of it. 0 if it is not known.
     disk_counter: AtomicU64,
     latest: ArcSwap<Vitals>,

@@ -4,6 +4,7 @@
 
 use protocol::ids::{BrokerEpoch, BrokerId, ControllerId, Millis};
 use protocol::metadata::record::Endpoint;
+use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::common::v1::{NodeReport, UnreachableBroker};
 use protocol::rpc::pb::lifecycle::v1 as wire;
 use std::collections::BTreeSet;
@@ -222,6 +223,7 @@ impl LifecycleTask {
         let (me, mut is_rejoining) = (self.parts.registrant.me, true);
         self.parts.rejoining.send_modify(|rejoining| is_rejoining = rejoining.update(&image, me, heartbeat.epoch));
         let former_placement = self.parts.rejoining.borrow().former_placement;
+        let short_of_room = self.parts.handles.disk.is_short();
         wire::HeartbeatRequest {
             cluster: Some(self.parts.handles.images.cluster()),
             broker_id: self.parts.registrant.me.0,
@@ -235,11 +237,18 @@ impl LifecycleTask {
             disk_counter: self.parts.handles.vitals.disk_counter(),
             applied_chain_hash: if is_applied { image.chain_hash } else { 0 },
             report: Some(self.report()),
-            short_of_room: self.parts.handles.disk.is_short(),
+            short_of_room,
+            discardable: short_of_room.then(|| self.discardable()),
             loads: self.loads.for_heartbeat(&heartbeat, clock::now()),
             links: self.parts.handles.links.for_heartbeat(clock::now()),
             backup: self.parts.handles.backup.for_heartbeat(clock::now()),
         }
+    }
+
+    fn discardable(&self) -> wire::DiscardableTopics {
+        let handles = &self.parts.handles;
+        let topics = handles.vitals.discardable.oldest(handles.shards.iter().count());
+        wire::DiscardableTopics { topic_ids: topics.into_iter().map(topic_id_bytes).collect() }
     }
 
     /// What controllers can only learn from this broker.

@@ -25,6 +25,7 @@ use protocol::metadata::record::{
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
+use std::collections::BTreeSet;
 use uuid::Uuid;
 
 /// Restores a topic by name or id. Its partitions get leaders as background work.
@@ -169,13 +170,15 @@ fn without(partition: u32, old: &Partition, broker: BrokerId) -> PartitionChange
     PartitionChange { partition, leader, isr: others(&old.isr), elr: others(&old.elr), ..PartitionChange::default() }
 }
 
-/// Discards deleted topics, oldest first, while a live broker that stores them reports low disk space. Brokers report that before they
-/// start to refuse records. Returns false if the budget is spent.
+/// Discards deleted topics, oldest first, while a live broker that would delete their logs reports low disk space. Brokers report that
+/// before they start to refuse records. Returns false if the budget is spent.
 pub(crate) fn discard_for_disk_space(work: &mut Work<'_>) -> bool {
     let image = work.draft.state();
     let is_alive =
         |id: &&BrokerId| image.brokers.get(**id).is_some_and(|b| fencing::is_alive(work.sessions, b, work.now.mono));
-    let short: Vec<BrokerId> = work.sessions.short_of_room.iter().filter(is_alive).copied().collect();
+    let offers = &work.sessions.discardable;
+    let can_gain = |id: &BrokerId| offers.get(id).is_none_or(|topics| !topics.is_empty());
+    let short: Vec<BrokerId> = work.sessions.short_of_room.iter().filter(is_alive).copied().filter(can_gain).collect();
     if short.is_empty() {
         work.sessions.progress.last_discarded = 0;
         return true;
@@ -183,10 +186,14 @@ pub(crate) fn discard_for_disk_space(work: &mut Work<'_>) -> bool {
     if work.now.mono < work.sessions.progress.room_check_at || !work.sessions.has_all_changes(work.now.mono) {
         return true;
     }
-    let is_held = |t: &&Topic| t.partitions.iter().any(|p| p.hosts().any(|b| short.contains(&b)));
-    let mut oldest: Vec<_> = image.topics.deleted().filter(|t| t.is_restorable()).filter(is_held).collect();
+    let offered: BTreeSet<TopicId> = short.iter().filter_map(|id| offers.get(id)).flatten().copied().collect();
+    // A broker of release 0.3 makes no offer, so each of its replicas counts.
+    let older: Vec<BrokerId> = short.into_iter().filter(|id| !offers.contains_key(id)).collect();
+    let makes_room =
+        |t: &&Topic| offered.contains(&t.id) || t.partitions.iter().any(|p| p.hosts().any(|b| older.contains(&b)));
+    let mut oldest: Vec<_> = image.topics.deleted().filter(|t| t.is_restorable()).filter(makes_room).collect();
     oldest.sort_by_key(|t| (t.deleted_ms(), t.id));
-    // Discarding one topic may free enough, but there may also be thousands of empty ones, so the number doubles with each step.
+    // Discarding one topic may free enough, but there may also be thousands of small ones, so the number doubles with each step.
     let count = (2 * work.sessions.progress.last_discarded).clamp(1, PURGES_MAX);
     let last_discarded: Vec<TopicId> = oldest.iter().take(count).map(|t| t.id).collect();
     let can_discard = image.cluster.allows(Feature::TopicRestore);

@@ -124,12 +124,9 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     pub(super) fn carry_out(&mut self, op: Op, epoch: BrokerEpoch, now: Now) -> Result<(), LogError> {
         self.kept.clear();
-        // At older versions, the epochs do not tell a topic from before a recovery from one that was created after it.
-        let keeps_purged =
-            self.image.cluster.allows(Feature::DataCentreLoss) || self.unconfirmed.contains(&subject(&op));
         if removal(&op).is_some() {
             let kind = match op {
-                Op::Purge(_) => keeps_purged.then_some(set_aside::PURGED),
+                Op::Purge(at) => self.may_keep_purged(at).then_some(set_aside::PURGED),
                 _ => Some(self.kind_of_moved(subject(&op))),
             };
             self.settle_former(subject(&op), kind).inspect_err(|_| self.withdraw(subject(&op), now))?;
@@ -158,9 +155,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                 // A closed log no longer shows why it has to be kept. In this state, the next plan sets it aside anyway.
                 self.set_aside(at, set_aside::MOVED, now).inspect_err(|_| _ = self.local.insert(at, Local::Closed))?;
             }
-            Op::Purge(at) if keeps_purged && self.overruled_offsets(at).is_some() => {
-                self.set_aside(at, set_aside::PURGED, now)?;
-            }
+            Op::Purge(at) if self.is_kept_by_purge(at) => self.set_aside(at, set_aside::PURGED, now)?,
             Op::Remove(at) => {
                 self.remove(at, now)?;
                 tracing::info!(partition = %at, "its replica here was moved to another broker: removed");
@@ -171,6 +166,16 @@ impl<Io: CoreIo> ShardCore<Io> {
             }
         }
         Ok(())
+    }
+
+    /// At older versions, the epochs do not tell a topic from before a recovery from one that was created after it.
+    fn may_keep_purged(&self, at: TopicPartition) -> bool {
+        self.image.cluster.allows(Feature::DataCentreLoss) || self.unconfirmed.contains(&at)
+    }
+
+    /// Whether the log of a topic that the image shows as purged or discarded is set aside instead of deleted.
+    pub(super) fn is_kept_by_purge(&self, at: TopicPartition) -> bool {
+        self.may_keep_purged(at) && self.overruled_offsets(at).is_some()
     }
 
     /// A former log that still waits for its move to the strays must not go with the partition. Neither must one whose records a recovery,

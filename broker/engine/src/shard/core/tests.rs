@@ -2,6 +2,7 @@
 
 mod backup;
 mod damage;
+mod discardable;
 mod lending;
 mod links;
 mod rebuilds;
@@ -48,6 +49,7 @@ struct TestIo {
     loads: Vec<(TopicPartition, Option<Load>)>,
     replies: Vec<ProduceOutcome>,
     is_full: bool,
+    discardable: Option<Vec<DeletedTopic>>,
     deletes: Vec<Result<u64, ErrorCode>>,
     /// None: there are no threads to lend partitions to.
     lent: Option<VecDeque<Box<Partition>>>,
@@ -133,6 +135,12 @@ impl CoreIo for TestIo {
     }
     fn report_load(&mut self, at: TopicPartition, load: Option<Load>) {
         self.loads.push((at, load));
+    }
+    fn is_disk_short(&self) -> bool {
+        self.is_full
+    }
+    fn report_discardable(&mut self, _: usize, topics: Option<Vec<DeletedTopic>>) {
+        self.discardable = topics;
     }
     fn time_after(&self, before: Now) -> Now {
         Now { at: before.at + self.disk_ms, ..before }

@@ -203,6 +203,27 @@ fn topics_deleted_first_are_given_up_first_when_a_disk_is_short_of_space() {
 }
 
 #[test]
+fn only_the_deleted_topics_that_a_short_broker_offers_are_discarded() {
+    let mut world = World::of(3);
+    let deleted: Vec<_> = (0..3).map(|n| world.topic(&format!("t{n}"), 1, 3, &[])).collect();
+    for n in 0..3 {
+        world.mono += 1;
+        world.delete(&format!("t{n}"));
+    }
+    let mut gone_after = |broker, is_short, offer: Option<&[usize]>| {
+        world.sessions.on_disk_room(b(broker), is_short);
+        world.sessions.on_discardable(b(broker), offer.map(|offer| offer.iter().map(|n| deleted[*n].topic).collect()));
+        world.pass(3 * ROOM_CHECK_MS, &[1, 2, 3]);
+        Vec::from_iter(deleted.iter().map(|at| matches!(world.state(*at), Some(TopicState::Discarded { .. }))))
+    };
+    assert_eq!(gone_after(1, false, Some(&[0])), [false; 3], "it has room");
+    assert_eq!(gone_after(2, true, Some(&[])), [false; 3], "it would keep all logs");
+    assert_eq!(gone_after(2, true, Some(&[1])), [false, true, false], "although it stays short");
+    assert_eq!(gone_after(3, true, Some(&[2])), [false, true, true]);
+    assert_eq!(gone_after(1, true, None), [true; 3], "a broker of an earlier release");
+}
+
+#[test]
 fn a_dead_brokers_disk_costs_no_deleted_topic() {
     let mut world = World::of(3);
     let at = world.topic("t", 1, 3, &[]);
