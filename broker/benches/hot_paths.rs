@@ -219,7 +219,6 @@ fn view() -> PartitionView {
             lag_max_ms: 5_000,
             compacts: false,
             takes_gaps: false,
-            covers_epochs: false,
             has_snapshots: false,
             replaces_markers: false,
         },

@@ -19,7 +19,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -131,6 +131,8 @@ pub struct DataDir {
     identity: Identity,
     /// The contents of the identity file, which may differ from the identity that this process runs with.
     stored: Mutex<Stored>,
+    /// See [`DataDir::covers_epochs`]. Shards read it without the lock of `stored`, which is held during a sync.
+    covers_epochs: AtomicBool,
     journal: Arc<Journal>,
     spares: Arc<Spares>,
     earmarked: Arc<AtomicU64>,
@@ -240,8 +242,9 @@ impl DataDir {
             // directories.
             spares.sync_taken()?;
         }
+        let covers_epochs = AtomicBool::new(stored.format >= COVERED_EPOCHS_DIRECTORY_VERSION);
         let (stored, spares, earmarked) = (Mutex::new(stored), Arc::new(spares), Arc::default());
-        Ok(DataDir { storage, root: path, identity, stored, journal, spares, earmarked, _lock: lock })
+        Ok(DataDir { storage, root: path, identity, stored, covers_epochs, journal, spares, earmarked, _lock: lock })
     }
 
     /// Replaces the journal by one of other sizes. Call it before the journal is used.
@@ -288,10 +291,19 @@ impl DataDir {
         self.change_stored(|stored| stored.format = stored.format.max(COMPACTED_DIRECTORY_VERSION))
     }
 
-    /// Call it before [`crate::Log::cover_epochs`]: from then on, builds that cannot read such segments refuse the directory.
-    /// Durable on return.
+    /// From now on, partitions are opened with [`crate::Log::cover_epochs`], and builds that cannot read such segments refuse the
+    /// directory. Durable on return. Later calls neither write nor wait.
     pub fn allow_covered_epochs(&self) -> Result<(), LogError> {
-        self.change_stored(|stored| stored.format = stored.format.max(COVERED_EPOCHS_DIRECTORY_VERSION))
+        if !self.covers_epochs() {
+            self.change_stored(|stored| stored.format = stored.format.max(COVERED_EPOCHS_DIRECTORY_VERSION))?;
+            self.covers_epochs.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Whether this or an earlier process has called [`Self::allow_covered_epochs`] with success.
+    pub fn covers_epochs(&self) -> bool {
+        self.covers_epochs.load(Ordering::Acquire)
     }
 
     /// Sets whether builds without failovers refuse this directory, which has to be a controller's. Durable on return.

@@ -55,7 +55,6 @@ pub fn view(registration: fn(BrokerId) -> BrokerEpoch) -> PartitionView {
             lag_max_ms: 5_000,
             compacts: false,
             takes_gaps: false,
-            covers_epochs: false,
             has_snapshots: false,
             replaces_markers: false,
         },

@@ -48,8 +48,6 @@ pub struct ReplicaConfig {
     pub has_snapshots: bool,
     /// Whether every node takes logs with gaps between offsets, which compaction leaves.
     pub takes_gaps: bool,
-    /// Whether the log may be stored with checksums that cover leader epochs.
-    pub covers_epochs: bool,
     /// Whether brokers ask the coordinators for the outcomes of transactions whose markers are lost.
     pub replaces_markers: bool,
 }
@@ -153,7 +151,6 @@ impl PartitionView {
                 lag_max_ms,
                 compacts: config.compaction.is_some(),
                 takes_gaps: image.cluster.allows(Feature::Compaction),
-                covers_epochs: image.cluster.allows(Feature::CoveredEpochs),
                 has_snapshots: topic.is_internal(),
                 replaces_markers: image.cluster.allows(Feature::TransactionOutcomes),
             },

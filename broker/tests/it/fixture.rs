@@ -139,7 +139,6 @@ pub(crate) fn view(leader: BrokerId, epoch: u32, isr: &[BrokerId], policy: Flush
             lag_max_ms: 5_000,
             compacts: false,
             takes_gaps: false,
-            covers_epochs: false,
             has_snapshots: false,
             replaces_markers: false,
         },

@@ -103,6 +103,10 @@ fn formatted() -> MemStorage {
         let identity =
             Identity { cluster_id: Uuid::from_u128(1), node_id: 1, role: Role::Broker, directory: Uuid::from_u128(2) };
         DataDir::format(&storage, Path::new("/data"), &identity).expect("an empty simulated disk can be formatted");
+        let expected = Expected { cluster_id: None, node_id: 1, role: Role::Broker };
+        let data = DataDir::open(storage, Path::new("/data"), &expected).expect("it was formatted");
+        data.allow_covered_epochs().expect("a healthy disk");
+        drop(data);
         disk
     });
     disk.fork()
@@ -136,7 +140,6 @@ fn view(leader: u32) -> PartitionView {
             lag_max_ms: 5_000,
             compacts: false,
             takes_gaps: false,
-            covers_epochs: false,
             has_snapshots: false,
             replaces_markers: false,
         },

@@ -58,6 +58,9 @@ impl DataDir {
         }
         let (mut log, recovery) = Log::open_announcing(self.storage.clone(), &dir, config, announce)?;
         log.share_spares(self.spares.clone());
+        if self.covers_epochs() {
+            log.cover_epochs();
+        }
         Ok((log, recovery))
     }
 

@@ -59,8 +59,8 @@ fn a_directory_of_another_format_is_refused() {
         let refused = store(format);
         assert!(refused.to_string().contains(&format!("format {format}, this build reads 3")), "{refused}");
     }
-    let refused = store(5);
-    assert!(matches!(refused, DataDirError::TooNew { found: 5, known: 4, .. }), "{refused}");
+    let refused = store(6);
+    assert!(matches!(refused, DataDirError::TooNew { found: 6, known: 5, .. }), "{refused}");
     assert!(refused.to_string().contains("start the newer release again"), "{refused}");
 }
 

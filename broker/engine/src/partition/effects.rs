@@ -83,18 +83,6 @@ impl Partition {
         self.log.allow_reuse(self.replica.stays_under_sync()).map_err(|error| self.failed("trim", &error))
     }
 
-    /// Without room to raise the directory's format, the log keeps its own until the next assignment.
-    pub(super) fn cover_epochs(&mut self) -> Result<(), Fatal> {
-        match self.data.allow_covered_epochs() {
-            Ok(()) => self.log.cover_epochs(),
-            Err(error @ LogError::DiskFull { .. }) => {
-                tracing::warn!(partition = %self.at, %error, "no checksum covers the leader epochs of new batches yet");
-            }
-            Err(error) => return Err(self.failed("format change", &error)),
-        }
-        Ok(())
-    }
-
     /// The registry marks the log that this one replaces as set aside.
     pub(crate) fn replace_lost_log(&mut self) {
         self.replaces_lost_log = true;

@@ -273,10 +273,9 @@ impl Partition {
         }
         if let Input::Assign(view) = &input {
             self.log.set_only_copy(view.members.keys().count() == 1);
-            if view.config.covers_epochs
-                && let Err(fatal) = self.cover_epochs()
-            {
-                return self.die(fatal, out);
+            // Not with any input: a leader has reserved room for a batch before its step, perhaps in a segment that this would end.
+            if self.data.covers_epochs() {
+                self.log.cover_epochs();
             }
         }
         match &input {

@@ -77,6 +77,9 @@ impl<Io: CoreIo> ShardCore<Io> {
             self.postponed = false;
             self.unpurged.clear();
         }
+        if let Err(error) = self.raise_format(is_logged) {
+            return self.io.fatal(Fatal::Disk(error.to_string()));
+        }
         let mut waiting = Vec::new();
         for op in ops {
             if self.purges.contains(subject(&op)) {
@@ -97,6 +100,24 @@ impl<Io: CoreIo> ShardCore<Io> {
             }
         }
         complain(&waiting, is_logged);
+    }
+
+    /// Gives the data directory the format that the image allows. Without room for that, partitions go on in the older format, and
+    /// housekeeping plans again.
+    fn raise_format(&mut self, is_logged: bool) -> Result<(), LogError> {
+        if !self.image.cluster.allows(Feature::CoveredEpochs) {
+            return Ok(());
+        }
+        match self.data.allow_covered_epochs() {
+            Err(error) if error.shortage().is_some() => {
+                if !is_logged {
+                    tracing::warn!(%error, "no checksum covers the leader epochs of new batches yet");
+                }
+                self.postponed = true;
+                Ok(())
+            }
+            other => other,
+        }
     }
 
     /// Carries the operation out, or leaves it to the next plan. Returns the shortage that has prevented it, if any.

@@ -3,6 +3,7 @@
 mod backup;
 mod damage;
 mod discardable;
+mod formats;
 mod lending;
 mod links;
 mod rebuilds;

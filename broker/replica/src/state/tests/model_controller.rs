@@ -49,7 +49,6 @@ impl Controller {
             lag_max_ms: 150,
             compacts: false,
             takes_gaps: false,
-            covers_epochs: false,
             has_snapshots: false,
             replaces_markers: false,
         };
