@@ -93,22 +93,28 @@ impl Salt {
     }
 
     /// The salt of the segment at `path`, if `stored` begins with one of its batches and the file is not a reused one. Only an
-    /// intact batch shows that it covers epochs.
+    /// intact batch shows that it covers epochs, and the first one may be torn.
     pub(crate) fn shown_in(path: &Path, stored: &[u8]) -> Salt {
         let base = path.file_name().and_then(|name| segment_base(name.to_str()?, "log"));
         let shown = match (Owner::of_segment(path), base, stored.first_chunk::<8>()) {
             (Some(owner), Some(base), Some(front)) => Salt::shown_by(*front, owner, base),
             _ => Salt::NONE,
         };
-        shown.covering_epochs(shown.covering_epochs(true).restores_first_batch(stored))
+        shown.covering_epochs(!shown.is_none() && shown.covering_epochs(true).restores_any_batch(stored))
     }
 
-    fn restores_first_batch(self, stored: &[u8]) -> bool {
-        let Some(mut head) = stored.first_chunk::<{ Header::LEN }>().copied() else { return false };
-        self.remove_from(&mut head);
+    fn restores_any_batch(self, mut stored: &[u8]) -> bool {
         let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
-        let rest = Header::parse(&head).ok().and_then(|header| stored.get(Header::LEN..header.total_len()));
-        rest.is_some_and(|rest| batch::check_parts([&head[..], rest], &limits, Origin::Cluster).is_ok())
+        while let Some(mut head) = stored.first_chunk::<{ Header::LEN }>().copied() {
+            self.remove_from(&mut head);
+            let split = Header::announced_len(&head).and_then(|len| stored.split_at_checked(len));
+            let Some((first, later)) = split else { break };
+            if batch::check_parts([&head[..], &first[Header::LEN..]], &limits, Origin::Cluster).is_ok() {
+                return true;
+            }
+            stored = later;
+        }
+        false
     }
 
     /// The salt of a new file of this owner in which a batch is stored with these first bytes, if its offset is less than 2^32
@@ -239,6 +245,9 @@ mod tests {
             protocol::batch::stamp(&mut stored, 5, 3);
             salt.add_to(&mut stored);
             assert_eq!(Salt::shown_in(path, &stored), salt);
+            let mut torn = stored.clone();
+            torn[Header::LEN..].fill(0);
+            assert_eq!(Salt::shown_in(path, &[torn, stored].concat()), salt);
         }
     }
 
