@@ -3,10 +3,11 @@
 use super::records::crc32c;
 use crate::random::Random;
 use log::inspect::SegmentHeader;
-use log::limits::{FORMAT_VERSION, SALTED_SEGMENT_VERSION, SEGMENT_HEADER_BYTES, SLOT_A_AT, SLOT_B_AT};
+use log::limits::{COVERED_EPOCHS_SEGMENT_VERSION, SALTED_SEGMENT_VERSION, SEGMENT_HEADER_BYTES, SLOT_A_AT, SLOT_B_AT};
 use log::state_file::StateFile;
 use log::storage::memory::MemStorage;
 use prost::Message;
+use protocol::batch::Header;
 use protocol::ids::BatchNo;
 use protocol::metadata::batch::{MetadataBatch, chain};
 use protocol::metadata::image::MetadataImage;
@@ -20,7 +21,7 @@ const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
 /// The offset from which a batch's length field counts.
 const LENGTH_FROM: usize = 12;
-/// Number of words in a segment's identity and in an end mark. A checksum follows each.
+/// Number of words in a segment's identity, apart from its salt, and in an end mark. A checksum follows each.
 const IDENTITY_WORDS: usize = 6;
 const SLOT_WORDS: usize = 9;
 /// Length of the magic of an index and a state file.
@@ -67,20 +68,20 @@ fn words(bytes: &mut [u8], at: usize, count: usize) {
     }
 }
 
-/// Turns a segment with a salt into one without, whose checksums can be corrected.
-fn remove_salt(bytes: &mut [u8]) {
-    let Some(header) = SegmentHeader::parse(bytes) else { return };
-    let first = usize::try_from(SEGMENT_HEADER_BYTES).unwrap_or(0);
-    if bytes.len() >= first && bytes[8..12] == SALTED_SEGMENT_VERSION.to_le_bytes() {
-        header.remove_salt(&mut bytes[first..]);
-        bytes[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
+/// Like [`batches`], for those that a segment stores with its salt.
+fn stored_batches(header: SegmentHeader, mut bytes: &mut [u8]) {
+    header.remove_salt(bytes);
+    batches(bytes);
+    while let Some(len) = Header::announced_len(bytes) {
+        let (one, rest) = bytes.split_at_mut(len.min(bytes.len()));
+        header.add_salt(one);
+        bytes = rest;
     }
 }
 
 /// Corrects a segment. Half of the time it resets the end marks to say that nothing is known to be on disk, because
 /// records below a mark would also have to match the mark's hash.
 pub(super) fn segment(rng: &mut Random, bytes: &mut [u8]) {
-    remove_salt(bytes);
     let lower = rng.chance(50);
     for at in [SLOT_A_AT, SLOT_B_AT] {
         let at = usize::try_from(at).unwrap_or(0);
@@ -93,10 +94,14 @@ pub(super) fn segment(rng: &mut Random, bytes: &mut [u8]) {
         }
         words(bytes, at, SLOT_WORDS);
     }
-    words(bytes, 0, IDENTITY_WORDS);
-    let header = usize::try_from(SEGMENT_HEADER_BYTES).unwrap_or(0);
-    if let Some(tail) = bytes.get_mut(header..) {
-        batches(tail);
+    let salted = [SALTED_SEGMENT_VERSION, COVERED_EPOCHS_SEGMENT_VERSION].map(u32::to_le_bytes);
+    let has_salt = salted.iter().any(|version| bytes.get(8..12) == Some(&version[..]));
+    words(bytes, 0, IDENTITY_WORDS + usize::from(has_salt));
+    let first = usize::try_from(SEGMENT_HEADER_BYTES).unwrap_or(0);
+    if let Some(header) = SegmentHeader::parse(bytes)
+        && let Some(tail) = bytes.get_mut(first..)
+    {
+        stored_batches(header, tail);
     }
 }
 

@@ -18,6 +18,8 @@ use std::sync::{Arc, OnceLock};
 use uuid::Uuid;
 
 const ROOT: &str = "/data";
+/// Segments get a salt only in a directory that is named as a partition's. A log in [`ROOT`] takes those of any partition.
+const PARTITION: &str = "/00000000-0000-0000-0000-000000000001-0";
 const SEGMENT: &str = "00000000000000000000.log";
 /// Bytes of a read: more than any log here has.
 const ALL: usize = 1 << 20;
@@ -31,10 +33,13 @@ fn shared(disk: &MemStorage) -> Arc<dyn Storage> {
 }
 
 /// A log of a few batches of two epochs, closed cleanly or not.
-fn logged(batches: u64, segment_bytes: u64, clean: bool) -> MemStorage {
+fn logged(dir: &str, covers_epochs: bool, batches: u64, segment_bytes: u64, clean: bool) -> MemStorage {
     let disk = MemStorage::new();
     let config = LogConfig { segment_bytes, ..config() };
-    let (mut log, _) = Log::open(shared(&disk), Path::new(ROOT), config).expect("an empty log opens");
+    let (mut log, _) = Log::open(shared(&disk), Path::new(dir), config).expect("an empty log opens");
+    if covers_epochs {
+        log.cover_epochs();
+    }
     for number in 0..batches {
         let mut batch = batch_of(Compression::None, 1, &[7; 150]);
         stamp(&mut batch, number, u32::from(number * 2 >= batches));
@@ -82,9 +87,15 @@ pub(super) fn segment_body(bytes: &[u8]) -> Depth {
     if before.is_empty() { Depth::Decoded } else { Depth::Accepted }
 }
 
+/// Segments of versions 1, 2 and 4.
 pub(super) fn segments() -> Vec<Vec<u8>> {
-    let of = |disk: MemStorage| disk.contents(&Path::new(ROOT).join(SEGMENT)).expect("the first segment");
-    let mut corpus = vec![of(logged(1, 1 << 20, true)), of(logged(6, 1 << 20, true)), of(logged(6, 1 << 20, false))];
+    let mut corpus = Vec::new();
+    for (dir, covers_epochs) in [(ROOT, false), (PARTITION, false), (PARTITION, true)] {
+        for (batches, clean) in [(1, true), (6, true), (6, false)] {
+            let disk = logged(dir, covers_epochs, batches, 1 << 20, clean);
+            corpus.push(disk.contents(&Path::new(dir).join(SEGMENT)).expect("the first segment"));
+        }
+    }
     corpus.iter_mut().for_each(|file| file.truncate(super::mutate::INPUT_BYTES_MAX));
     corpus
 }
@@ -93,7 +104,7 @@ pub(super) fn segments() -> Vec<Vec<u8>> {
 fn indexed() -> &'static (MemStorage, Vec<PathBuf>, Vec<u8>) {
     static LOG: OnceLock<(MemStorage, Vec<PathBuf>, Vec<u8>)> = OnceLock::new();
     LOG.get_or_init(|| {
-        let disk = logged(40, 2_048, true);
+        let disk = logged(ROOT, false, 40, 2_048, true);
         let files = disk.files_below(Path::new(ROOT)).expect("it has files");
         let beside: Vec<_> = files.into_iter().filter(|f| f.extension().is_none_or(|e| e != "log")).collect();
         assert!(beside.len() > 1, "no index was written");

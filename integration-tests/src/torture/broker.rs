@@ -170,7 +170,11 @@ impl Node<'_> {
         if self.skips(partition) {
             return Ok(());
         }
-        let (log, _) = self.data.open_partition(topic(), partition, config(partition))?;
+        let (mut log, _) = self.data.open_partition(topic(), partition, config(partition))?;
+        // Half of the logs have segments of version 4, and the others of version 2.
+        if partition < PARTITIONS / 2 {
+            log.cover_epochs();
+        }
         self.promised.lock().logs.entry(partition).or_insert_with(|| OneOf::certain(LogState::new()));
         self.logs.insert(partition, log);
         Ok(())

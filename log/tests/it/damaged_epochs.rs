@@ -8,7 +8,7 @@ use log::limits::SEGMENT_HEADER_BYTES;
 use log::salvage::DamagedFiles;
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
-use log::{Log, LogConfig};
+use log::{Log, LogConfig, LogError};
 use protocol::batch::Header;
 
 use crate::common::{batch, disk, log_dir, open, read_all};
@@ -106,4 +106,21 @@ fn a_log_leaves_its_segment_of_the_older_format_with_the_next_append() {
     let header = |base| SegmentHeader::parse(&disk.contents(&segment(base)).expect("it exists")).expect("a header");
     assert!(log.segments().iter().map(|it| (it.base, header(it.base).covers_epochs())).eq([(0, false), (2, true)]));
     assert_eq!(contents(&open(&disk.fork(), LogConfig::default()).0), batches());
+}
+
+/// In a batch of this size, one changed byte of the records would give the same wrong checksum as these bits of the epoch.
+#[test]
+fn a_damaged_epoch_is_not_corrected_as_a_changed_byte_even_in_the_only_copy() {
+    let disk = disk();
+    let (mut log, _) = open(&disk, LogConfig::default());
+    log.cover_epochs();
+    log.set_only_copy(true);
+    log.append(0, &batch(0, 5, 1, 200_000, 7)).expect("append");
+    log.sync().expect("sync");
+    for bit in [2, 3, 6] {
+        assert!(disk.flip(&segment(0), SEGMENT_HEADER_BYTES + 15, bit).expect("it exists"));
+    }
+    let mut epochs = Vec::new();
+    let walked = log.headers(0, |header| epochs.push(header.leader_epoch));
+    assert!(matches!(walked, Err(LogError::Damaged(_))) && epochs.is_empty(), "{walked:?}, {epochs:?}");
 }

@@ -117,6 +117,7 @@ impl Script {
         log.close_clean()?;
         let (mut log, recovery) = try_open(&self.disk, self.config.clone())?;
         assert!(recovery.clean);
+        log.cover_epochs();
         self.append(&mut log, 6, 4)?;
         self.flush(&mut log)?;
         self.promises.changing = Some((500, 0));

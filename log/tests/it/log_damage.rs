@@ -1,6 +1,7 @@
 //! Damage of every byte of a small log. It must be detected, or do no harm, or be cut off above the end mark and
 //! reported.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -28,8 +29,15 @@ struct Healthy {
 /// Several small segments with several epochs, and a log start that was raised. The last batches are above the end
 /// mark.
 fn healthy() -> Healthy {
+    healthy_with(false)
+}
+
+fn healthy_with(covers_epochs: bool) -> Healthy {
     let disk = disk();
     let (mut log, _) = open(&disk, config(Verify::Tail));
+    if covers_epochs {
+        log.cover_epochs();
+    }
     for i in 0..21 {
         log.append(i * 2, &batch(i * 2, 1 + i as u32 / 6, 2, 20, i)).expect("append");
     }
@@ -118,7 +126,7 @@ impl Healthy {
         if found == self.batches {
             return Outcome::Harmless;
         }
-        // Above the end mark nothing protects the leader epoch, see `engine/recovery.rs`.
+        // Above the end mark nothing protects the leader epoch in older formats, see `engine/recovery.rs`.
         let without_epoch = |b: &Bytes| {
             let mut b = b.to_vec();
             if Header::parse(&b).expect("header").base_offset >= self.marked {
@@ -148,10 +156,9 @@ fn is_padding(bytes: &[u8], at: usize) -> bool {
     bytes[near].iter().all(|b| *b == 0)
 }
 
-#[test]
-fn every_flipped_bit_is_detected_or_harmless_or_truncated_above_the_mark() {
-    let healthy = healthy();
-    let mut outcomes = std::collections::BTreeMap::new();
+/// How often each outcome follows a flipped bit.
+fn flip_every_bit(healthy: &Healthy) -> BTreeMap<Outcome, u32> {
+    let mut outcomes = BTreeMap::new();
     for file in healthy.disk.files_below(&log_dir()).expect("files") {
         let good = healthy.disk.contents(&file).expect("contents");
         for at in 0..good.len() {
@@ -166,6 +173,18 @@ fn every_flipped_bit_is_detected_or_harmless_or_truncated_above_the_mark() {
             }
         }
     }
+    outcomes
+}
+
+#[test]
+fn no_flipped_bit_changes_an_epoch_that_a_checksum_covers() {
+    let outcomes = flip_every_bit(&healthy_with(true));
+    assert!(outcomes.len() == 4 && !outcomes.contains_key(&Outcome::EpochAboveMark), "{outcomes:?}");
+}
+
+#[test]
+fn every_flipped_bit_is_detected_or_harmless_or_truncated_above_the_mark() {
+    let outcomes = flip_every_bit(&healthy());
     assert_eq!(outcomes.len(), 5, "every outcome was seen: {outcomes:?}");
     assert!(outcomes[&Outcome::EpochAboveMark] < 40, "{outcomes:?}");
 }

@@ -1,6 +1,7 @@
 //! The log compared with a simple model: a list of batches and a durable end.
 
 use bytes::Bytes;
+use log::inspect::SegmentHeader;
 use log::storage::memory::MemStorage;
 use log::{EpochTable, FlushJob, Log, LogConfig, Verify};
 use proptest::prelude::*;
@@ -29,6 +30,8 @@ enum Do {
     DropHead(u16),
     Reset(u16),
     Roll,
+    /// Lasts for the rest of the history, as in a broker.
+    CoverEpochs,
     Crash(u64),
     Kill,
     Close,
@@ -47,6 +50,7 @@ fn arb_do() -> impl Strategy<Value = Do> {
         2 => any::<u16>().prop_map(Do::DropHead),
         1 => (0u16..50).prop_map(Do::Reset),
         1 => Just(Do::Roll),
+        1 => Just(Do::CoverEpochs),
         3 => any::<u64>().prop_map(Do::Crash),
         1 => Just(Do::Kill),
         1 => Just(Do::Close),
@@ -95,6 +99,7 @@ struct World {
     model: Model,
     job: Option<FlushJob>,
     salt: u64,
+    covers_epochs: bool,
 }
 
 fn spread(raw: u16, low: u64, high: u64) -> u64 {
@@ -116,6 +121,7 @@ impl World {
                 self.log().append(base, &bytes).expect("append");
                 self.model.end += records as u64;
                 self.model.batches.push(Bytes::from(bytes));
+                self.check_format(base);
             }
             Do::Flush => {
                 self.log().sync().expect("sync");
@@ -158,6 +164,10 @@ impl World {
             Do::Roll => {
                 self.log().roll().expect("roll");
             }
+            Do::CoverEpochs => {
+                self.covers_epochs = true;
+                self.log().cover_epochs();
+            }
             Do::Crash(seed) => {
                 let mut dice = Dice(seed);
                 let odds = dice.below(5);
@@ -182,6 +192,14 @@ impl World {
         self.check();
     }
 
+    /// Checks the segment of the batch that was just appended at `offset`. An empty one of the older format gets one write.
+    fn check_format(&mut self, offset: u64) {
+        let base = self.log().segments().last().expect("it has a batch").base;
+        let file = self.disk.contents(&log_dir().join(format!("{base:020}.log"))).expect("it exists");
+        let covers = SegmentHeader::parse(&file).expect("a header").covers_epochs();
+        assert!(covers == self.covers_epochs || (!covers && base == offset), "{offset} in the segment at {base}");
+    }
+
     fn end_flush(&mut self) {
         let Some(job) = self.job.take() else { return };
         let current = job.generation() == self.log().generation();
@@ -197,7 +215,10 @@ impl World {
 
     fn reopen(&mut self, nothing_lost: bool) {
         self.log = None;
-        let (log, recovery) = open(&self.disk, self.config.clone());
+        let (mut log, recovery) = open(&self.disk, self.config.clone());
+        if self.covers_epochs {
+            log.cover_epochs();
+        }
         assert!(log.end_offset() >= self.model.durable, "durable {} lost: {recovery:?}", self.model.durable);
         assert_eq!(log.end_offset(), log.durable_end(), "everything shown is durable");
         if nothing_lost {
@@ -246,13 +267,15 @@ proptest! {
         steps in proptest::collection::vec(arb_do(), 1..80),
         preallocate in any::<bool>(),
         everything in any::<bool>(),
+        covers_at_once in any::<bool>(),
     ) {
         let verify = if everything { Verify::Everything } else { Verify::Tail };
         let config = LogConfig { preallocate, verify, ..tiny() };
         let disk = disk();
         let (log, _) = open(&disk, config.clone());
-        let mut world = World { disk, config, log: Some(log), model: Model::default(), job: None, salt: 0 };
-        for step in steps {
+        let (log, model) = (Some(log), Model::default());
+        let mut world = World { disk, config, log, model, job: None, salt: 0, covers_epochs: false };
+        for step in covers_at_once.then_some(Do::CoverEpochs).into_iter().chain(steps) {
             world.step(step);
         }
         let visible = world.model.visible();

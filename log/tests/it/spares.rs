@@ -101,6 +101,9 @@ fn a_power_failure_brings_back_no_batch_of_an_earlier_segment() {
     for seed in 0..400 {
         let disk = formatted();
         disk.set_sector(if seed % 8 < 4 { SECTOR_BYTES } else { LARGE_SECTOR_BYTES });
+        if seed % 16 >= 8 {
+            node(&disk).allow_covered_epochs().expect("a sound disk");
+        }
         let (data, mut log) = written_over(&disk);
         let mut dice = Dice(seed);
         (0..dice.below(5)).for_each(|_| append(&mut log, NEW));

@@ -16,6 +16,7 @@ enum Do {
     EndTransaction { producer: i64, is_commit: bool },
     Flush,
     Roll,
+    CoverEpochs,
     Compact { keys_bytes: usize, later_ms: i64, delete_retention_ms: u64, steps: usize },
     DropHead(u16),
     Truncate(u16),
@@ -45,6 +46,7 @@ fn arb_do() -> impl Strategy<Value = Do> {
         3 => (10_i64..12, any::<bool>()).prop_map(|(producer, is_commit)| Do::EndTransaction { producer, is_commit }),
         1 => Just(Do::Flush),
         2 => Just(Do::Roll),
+        1 => Just(Do::CoverEpochs),
         4 => compact.prop_map(|(keys_bytes, later_ms, delete_retention_ms, steps)| {
             Do::Compact { keys_bytes, later_ms, delete_retention_ms, steps }
         }),
@@ -64,6 +66,7 @@ struct World {
     /// No compaction went beyond this offset.
     compacted: u64,
     sequence: i32,
+    covers_epochs: bool,
 }
 
 impl World {
@@ -86,6 +89,10 @@ impl World {
                 self.history.append_marker(log, producer, is_commit, self.epoch).expect("append");
             }
             Do::Flush => log.sync().expect("sync"),
+            Do::CoverEpochs => {
+                self.covers_epochs = true;
+                log.cover_epochs();
+            }
             Do::Roll => {
                 log.roll().expect("roll");
                 log.sync().expect("sync");
@@ -153,7 +160,10 @@ impl World {
 
     fn reopen(&mut self) {
         self.log = None;
-        let log = open(&self.disk, tiny()).0;
+        let mut log = open(&self.disk, tiny()).0;
+        if self.covers_epochs {
+            log.cover_epochs();
+        }
         self.history.truncate(log.end_offset());
         self.log = Some(log);
     }
@@ -179,11 +189,15 @@ proptest! {
     #[test]
     fn compaction_keeps_the_latest_value_of_each_key_and_every_offset(
         steps in proptest::collection::vec(arb_do(), 1..60),
+        covers_at_once in any::<bool>(),
     ) {
         let disk = disk();
         let log = Some(open(&disk, tiny()).0);
         let (history, epoch, now_ms, compacted, sequence) = (History::default(), 0, 0, 0, 0);
-        let mut world = World { disk, log, history, epoch, now_ms, compacted, sequence };
+        let mut world = World { disk, log, history, epoch, now_ms, compacted, sequence, covers_epochs: false };
+        if covers_at_once {
+            world.step(&Do::CoverEpochs);
+        }
         let all = Do::Compact { keys_bytes: 1 << 12, later_ms: 100, delete_retention_ms: 0, steps: usize::MAX };
         for step in steps.iter().chain([&Do::Roll, &all, &Do::Roll, &all, &Do::Close]) {
             world.step(step);
