@@ -1,5 +1,5 @@
-//! Appending batches, rolling new segments and reserving space. Nothing here syncs. A non-fatal error leaves the log
-//! unchanged, and the next batch can be appended at the same offset.
+//! Appending batches, rolling new segments and reserving space. Only the replacement of an empty segment syncs. A
+//! non-fatal error leaves the log unchanged, and the next batch can be appended at the same offset.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::limits::{
 };
 use crate::retention::{Arrival, is_older};
 use crate::segment::walk::does_not_continue;
-use crate::segment::{Dates, Identity, Owner, Salt, SegmentFile, SegmentIndex, Times, chain_seed};
+use crate::segment::{Dates, Identity, Owner, Salt, SegmentFile, Times, chain_seed};
 use crate::storage::ensure_dir;
 
 impl Log {
@@ -159,8 +159,6 @@ impl Log {
     /// Makes room for `len` bytes at the end of the active segment, or begins a new one.
     fn make_room(&mut self, len: u64) -> Result<(), LogError> {
         let full = |a: &Active| !a.is_empty() && a.index.end + len > self.config.segment_bytes;
-        let is_weak = |salt: Salt| salt.is_none() || (self.covers_epochs && !salt.covers_epochs());
-        let lacks_salt = |a: &Active| is_weak(a.file.identity.salt) && self.salted_owner().is_some();
         self.reopen()?;
         match &self.active {
             None => self.begin_segment(false)?,
@@ -169,17 +167,19 @@ impl Log {
             Some(active) if !self.config.reuse && active.file.is_reused() && !active.is_empty() => {
                 self.begin_segment(false)?
             }
-            // Never append to a compacted segment: it may have offset gaps, so recovery could not detect a corrupt
-            // offset above the end mark.
-            Some(active) if active.file.identity.compacted.is_some() && !active.is_empty() => {
-                self.begin_segment(false)?
-            }
-            // Without a salt, recovery could not tell another log's batches above the end mark from this log's. Nor could it
-            // detect a damaged epoch there, unless the salt covers epochs.
-            Some(active) if lacks_salt(active) && !active.is_empty() => self.begin_segment(false)?,
-            Some(_) => {}
+            Some(active) if self.may_append_to(&active.file.identity) => {}
+            Some(active) if active.is_empty() => self.replace_empty_segment()?,
+            Some(_) => self.begin_segment(false)?,
         }
         if self.config.preallocate { self.reserve(len) } else { Ok(()) }
+    }
+
+    /// Whether recovery can check batches above this segment's end mark as well as in a new segment. A compacted one may have offset
+    /// gaps, which would hide a corrupt offset. Without a salt, another log's batches would pass for this log's. And unless the salt
+    /// covers epochs, a damaged epoch would go unnoticed.
+    fn may_append_to(&self, Identity { salt, compacted, .. }: &Identity) -> bool {
+        let is_weak = salt.is_none() || (self.covers_epochs && !salt.covers_epochs());
+        compacted.is_none() && (!is_weak || self.salted_owner().is_none())
     }
 
     /// The owner, if new segments get a salt. They get none where the path names no owner, since a salvage could not find it.
@@ -225,11 +225,7 @@ impl Log {
             Some(active) => (active.index.chain, active.index.epoch()),
             None => (chain_seed(self.end), None),
         };
-        let salt = self.salted_owner().map_or(Salt::NONE, |owner| Salt::of_new_file(owner, self.storage.random()));
-        let salt = salt.covering_epochs(self.covers_epochs);
-        let (reset_count, owner) = (self.reset_count, self.owner);
-        let identity = Identity { reset_count, base: self.end, chain, epoch, salt, owner, compacted: None };
-        let reserve = if self.config.preallocate { FIRST_PREALLOCATION_BYTES } else { 0 };
+        let (identity, reserve) = (self.new_identity(chain, epoch), self.first_preallocation());
         let (file, allocated, old_bytes) = match self.reuse(identity, was_full)? {
             Some((file, len)) => (file, len, OldBytes::in_file(len)),
             None => {
@@ -239,14 +235,41 @@ impl Log {
         };
         self.names += 1;
         self.freeze()?;
-        self.active = Some(Active {
-            index: Arc::new(SegmentIndex::new(&file.identity)),
-            file: Arc::new(file),
-            allocated,
-            old_bytes,
-            index_file_end: SEGMENT_HEADER_BYTES,
-        });
+        self.active = Some(Active::empty(file, allocated, old_bytes));
         Ok(())
+    }
+
+    /// Puts a new file in the place of the active segment, which is empty. A crash leaves one of the two, and both continue the log.
+    ///
+    /// As after a roll, no record in the new file is durable until a flush has synced its name. The generation goes on: jobs that hold
+    /// the old file have no records of it, and the journal has none either, since a truncation releases the log.
+    fn replace_empty_segment(&mut self) -> Result<(), LogError> {
+        let old = self.active.as_ref().expect("only an active segment is replaced").file.identity;
+        // The chain hash of a compacted segment is its own, but the new one has to continue that of the previous segment. A crash must
+        // not bring back another previous segment then, which compaction has replaced or retention has removed.
+        let chain = self.frozen.values().next_back().map_or(old.chain, |previous| previous.mark.chain);
+        self.storage.try_sync_dir(&self.dir).map_err(LogError::opening("sync of directory", &self.dir))?;
+        // No later flush would know that the old file came from there.
+        if let Some(spares) = self.spares.as_ref().filter(|_| old.is_reused()) {
+            spares.sync_taken()?;
+        }
+        let (identity, reserve) = (self.new_identity(chain, old.epoch), self.first_preallocation());
+        let file = SegmentFile::replace(&*self.storage, &self.dir, identity, reserve)?;
+        self.names += 1;
+        self.active = Some(Active::empty(file, reserve.max(SEGMENT_HEADER_BYTES), OldBytes::default()));
+        Ok(())
+    }
+
+    /// For a new file at the log end, after a batch with this chain hash and epoch.
+    fn new_identity(&self, chain: u64, epoch: Option<u32>) -> Identity {
+        let salt = self.salted_owner().map_or(Salt::NONE, |owner| Salt::of_new_file(owner, self.storage.random()));
+        let salt = salt.covering_epochs(self.covers_epochs);
+        let (reset_count, owner) = (self.reset_count, self.owner);
+        Identity { reset_count, base: self.end, chain, epoch, salt, owner, compacted: None }
+    }
+
+    fn first_preallocation(&self) -> u64 {
+        if self.config.preallocate { FIRST_PREALLOCATION_BYTES } else { 0 }
     }
 
     /// Starts a segment in a spare file, if one is available, and returns the segment and its file length. Only logs

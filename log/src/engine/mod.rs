@@ -113,7 +113,7 @@ impl Log {
     }
 
     /// Stores further batches so that their checksums cover their leader epochs, which takes a new segment. Releases up to 0.3 cannot
-    /// read that. An empty segment of an older format still gets one write.
+    /// read that.
     pub fn cover_epochs(&mut self) {
         self.covers_epochs = true;
     }

@@ -29,6 +29,12 @@ pub(super) struct Active {
 }
 
 impl Active {
+    /// A segment that has just been begun in `file`.
+    pub(super) fn empty(file: SegmentFile, allocated: u64, old_bytes: OldBytes) -> Active {
+        let index = Arc::new(SegmentIndex::new(&file.identity));
+        Active { file: Arc::new(file), index, allocated, old_bytes, index_file_end: SEGMENT_HEADER_BYTES }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.index.end == SEGMENT_HEADER_BYTES
     }

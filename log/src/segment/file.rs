@@ -14,11 +14,14 @@ use super::header::{EndMark, FIRST_SEQ, Identity, encode_slot, marks_of, own_ide
 use super::salt::Salt;
 use crate::error::{Damage, LogError};
 use crate::limits::{PAGE_BYTES, SEGMENT_HEADER_BYTES, SLOT_A_AT};
-use crate::storage::{Shortage, Storage, StorageFile, read_up_to};
+use crate::storage::{Shortage, Storage, StorageFile, read_up_to, remove_if_exists};
 
 /// Padding written after a batch in a reused file. It extends to the end of the page, or to the end of the next page if
 /// the remainder is shorter than a batch header.
 static ZEROS: [u8; 2 * PAGE_BYTES as usize] = [0; 2 * PAGE_BYTES as usize];
+
+/// Where [`SegmentFile::replace`] prepares a file. A start deletes it. It must not end in `log.tmp`, or a compaction would.
+const REPLACEMENT: &str = "segment.tmp";
 
 /// The end marks of an open file.
 #[derive(Debug)]
@@ -75,7 +78,36 @@ impl SegmentFile {
         identity: Identity,
         reserve: u64,
     ) -> Result<SegmentFile, LogError> {
-        let path = segment_path(dir, identity.base);
+        Self::create_at(storage, segment_path(dir, identity.base), identity, reserve)
+    }
+
+    /// Like [`Self::create`], but atomically replaces the segment with the same base offset. The header is durable before the file
+    /// gets that name, because an earlier segment or the log's state may already vouch for it. The name is not synced. After
+    /// `DiskFull` the old segment is still there.
+    pub(crate) fn replace(
+        storage: &dyn Storage,
+        dir: &Path,
+        identity: Identity,
+        reserve: u64,
+    ) -> Result<SegmentFile, LogError> {
+        let (temporary, path) = (dir.join(REPLACEMENT), segment_path(dir, identity.base));
+        let remove = || remove_if_exists(storage, &temporary).map_err(LogError::io("remove", &temporary));
+        remove()?;
+        let new = Self::create_at(storage, temporary.clone(), identity, reserve)?;
+        new.sync()?;
+        let renamed = storage.rename(&temporary, &path).map_err(LogError::room("rename", &path, 0));
+        if matches!(renamed, Err(LogError::DiskFull { .. })) {
+            remove()?;
+        }
+        renamed.map(|()| SegmentFile { path, ..new })
+    }
+
+    fn create_at(
+        storage: &dyn Storage,
+        path: PathBuf,
+        identity: Identity,
+        reserve: u64,
+    ) -> Result<SegmentFile, LogError> {
         let file = storage.create(&path).map_err(LogError::room("create", &path, reserve))?;
         let reserved = if reserve > 0 { file.preallocate(reserve) } else { Ok(()) };
         let begun = reserved.map_err(LogError::room("preallocation", &path, reserve)).and_then(|()| {

@@ -6,6 +6,7 @@ mod corrections;
 mod damaged_epochs;
 mod data_dir;
 mod disk_faults;
+mod empty_segments;
 mod failed_sync;
 mod journal;
 mod journal_growth;
