@@ -59,7 +59,8 @@ impl Producers {
         }
     }
 
-    fn is_open_without_records(&self, producer: i64, start: u64) -> bool {
+    /// Whether a producer has an open transaction whose records all lie below `start`.
+    pub(crate) fn is_open_without_records(&self, producer: i64, start: u64) -> bool {
         self.transactions.open_of(producer).is_some_and(|(first, _)| first < start)
             && self.end_of(producer).is_some_and(|end| end <= start)
     }

@@ -465,6 +465,25 @@ impl Following {
             self.give_up(now, effects);
             return None;
         }
+        // The log start comes first on disk, too. Otherwise a restart would join the two transactions.
+        if own.would_join_forgotten(&push) && learn(push.high_watermark, push.log_start, own, effects).is_some() {
+            return Some(LogOp::AdvanceForPush(Box::new(push)));
+        }
+        Some(self.append(push, own, effects))
+    }
+
+    /// Appends a push that has waited for its log start. If there was no room to advance that, the batches are requested again later.
+    pub(super) fn advanced_for_push(
+        &mut self,
+        push: Pushed,
+        own: &mut Own,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> Option<LogOp> {
+        if own.would_join_forgotten(&push) {
+            self.pause(NO_ROOM_PAUSE_MS, now, effects);
+            return None;
+        }
         Some(self.append(push, own, effects))
     }
 

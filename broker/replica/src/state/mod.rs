@@ -397,11 +397,13 @@ impl Replica {
             (LogOp::Truncate { .. } | LogOp::ResetForPush(_), Input::TruncationFailed, Role::Follower(following)) => {
                 following.truncation_failed(now, effects);
             }
+            (LogOp::AdvanceForPush(push), Input::StartAdvanced { start }, Role::Follower(following)) => {
+                own.start_advanced(start, effects);
+                self.outstanding = following.advanced_for_push(*push, own, now, effects);
+            }
             (LogOp::AdvanceStart { to, delete }, Input::StartAdvanced { start }, role) => {
                 let is_untouched = start <= own.log.start;
-                own.log.start_advanced(start);
-                own.high_watermark.advance(own.log.start);
-                effects.push(own.moved());
+                own.start_advanced(start, effects);
                 match (role, delete) {
                     (Role::Follower(following), _) => following.start_advanced(to, own, now, effects),
                     // A refusal says that nothing was deleted. One that is half done waits for a repetition, or times out.

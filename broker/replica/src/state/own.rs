@@ -10,7 +10,7 @@ use crate::input::{
 };
 use crate::lease::Now;
 use crate::producers::deleted::TransactionalProducer;
-use crate::producers::transactions::TransactionBatch;
+use crate::producers::transactions::{TransactionBatch, TransactionStep};
 use crate::producers::{Producers, StoredBatch, Verdict};
 use log::EpochTable;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
@@ -156,6 +156,24 @@ impl Own {
         }
     }
 
+    /// Whether a push would add records to a transaction that the leader has forgotten, and that this replica forgets once it has the
+    /// leader's log start. They may belong to the producer's next one.
+    pub(super) fn would_join_forgotten(&self, push: &Pushed) -> bool {
+        let start = push.log_start.min(self.log.end);
+        let joins = |batch: &BatchSpan| match batch.transaction {
+            Some(TransactionStep::Records { producer, .. }) => self.producers.is_open_without_records(producer, start),
+            Some(TransactionStep::End(_)) | None => false,
+        };
+        self.foreign.has_foreign_epochs() && start > self.log.start && push.batches.iter().any(joins)
+    }
+
+    /// The log start was raised durably, or has stayed where it was.
+    pub(super) fn start_advanced(&mut self, start: u64, effects: &mut Vec<Effect>) {
+        self.log.start_advanced(start);
+        self.high_watermark.advance(self.log.start);
+        effects.push(self.moved());
+    }
+
     /// Batches were appended to the log.
     pub(super) fn appended(&mut self, batches: &[BatchSpan], now: Millis) {
         self.log.appended(batches);
@@ -286,6 +304,8 @@ pub(super) enum LogOp {
     },
     /// A reset of an empty log to the first offset of this push, which is appended next.
     ResetForPush(Box<Pushed>),
+    /// A deletion up to the log start that this push names. The push is appended next.
+    AdvanceForPush(Box<Pushed>),
     AdvanceStart {
         to: u64,
         delete: Option<WaitingDelete>,

@@ -556,6 +556,32 @@ fn an_own_transaction_is_not_mistaken_for_a_foreign_one_when_its_first_records_a
 }
 
 #[test]
+fn a_follower_that_hears_late_of_a_deletion_does_not_join_a_forgotten_transaction_to_the_next_one() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[in_transaction(0, 7, 0), plain(1, 1, 10)]);
+    // Broker 2 gets the new log start only together with the next batch.
+    trio.cut_off.insert(BrokerId(2));
+    trio.with(1, |p, now, out| p.step(Input::Retain { upto: 1 }, now, out));
+    trio.link(|link| link.state = LinkState::Owning);
+    trio.cut_off.clear();
+    assert_eq!((trio.log(1).0, trio.log(2).0), (1, 0));
+    let mut batch = numbered(7, 1);
+    set_transactional(&mut batch, false);
+    let confirmation = trio.with(1, |p, now, _| p.replica().confirmation((7, 0), false, now)).expect("it leads");
+    trio.produce_in(
+        1,
+        batch.into(),
+        Acks::All,
+        Some(TransactionBatch::Records { producer: 7, epoch: 0, confirmation }),
+    );
+    trio.settle();
+    trio.lead(2);
+    trio.wait(1_000);
+    trio.assert_equal(3);
+    assert_eq!([1, 2, 3].map(|id| trio.with(id, |p, _, _| p.replica().last_stable_offset())), [2; 3]);
+}
+
+#[test]
 fn the_next_leader_aborts_what_a_leader_without_room_could_not() {
     let mut trio = Trio::mirror();
     trio.copy(&[in_transaction(0, 7, 0)]);

@@ -5,6 +5,8 @@ use super::harness::*;
 use crate::effect::{Effect, ToLeader};
 use crate::input::{BatchSpan, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
 use crate::limits::{NO_ROOM_PAUSE_MS, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
+use crate::producers::Sequence;
+use crate::producers::transactions::TransactionStep;
 use crate::view::PartitionView;
 use crate::{Checkpoint, RecoveredLog};
 use protocol::error::ErrorCode;
@@ -134,6 +136,39 @@ fn a_push_that_does_not_fit_ends_the_subscription() {
         assert!(again.subscription > subscription);
         assert_eq!(again.log_end, 2);
     }
+}
+
+#[test]
+fn the_batch_after_a_forgotten_transaction_is_not_appended_without_room_to_advance_the_log_start() {
+    let batch_at = |base: u64| {
+        let (first, max_timestamp, is_append_time, checksum) = (base as i32, 5, false, 0);
+        let sequence = Sequence { producer: 7, epoch: 0, first, last: first, max_timestamp, is_append_time, checksum };
+        let transaction = Some(TransactionStep::Records { producer: 7, epoch: 0 });
+        vec![BatchSpan {
+            base,
+            end: base + 1,
+            epoch: LeaderEpoch(4 + base as u32),
+            sequence: Some(sequence),
+            transaction,
+        }]
+    };
+    let (mut rig, subscription) = copying();
+    rig.replica.own.foreign.log.own_from = LeaderEpoch(5);
+    rig.push_spans(subscription, batch_at(0), 1);
+    let push = Pushed {
+        subscription,
+        leader_epoch: LeaderEpoch(5),
+        from: 1,
+        batches: batch_at(1),
+        high_watermark: Some(1),
+        log_start: 1,
+        notes: Default::default(),
+    };
+    let (now, mut effects) = (rig.moment(), Vec::new());
+    rig.replica.step(Input::Pushed(push), now, &mut effects);
+    assert_eq!(effects, [Effect::AdvanceStart { to: 1 }]);
+    rig.step(Input::StartAdvanced { start: 0 });
+    assert_eq!(subscribed(&rig.wait(NO_ROOM_PAUSE_MS)).map(|again| again.log_end), Some(1));
 }
 
 #[test]
