@@ -11,7 +11,7 @@ use crate::input::{Deleted, FollowerLog, Input, Pushed, SubscriptionId, ToFollow
 use crate::lease::Now;
 use crate::limits::{NO_ROOM_PAUSE_MS, OBSERVER_SERVING_LAG_MS_MAX, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
 use crate::view::PartitionView;
-use log::epochs::EpochEnd;
+use log::epochs::{EpochEnd, EpochTable};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;
 
@@ -40,9 +40,9 @@ pub(super) struct Following {
     lags_from: Millis,
     /// The last ping of the current subscription.
     ping: u64,
-    /// The leader lacks committed records of this log, or may, and the current subscription only asks from where on.
+    /// The leader lacks committed records of this log, and the current subscription only asks from where on.
     is_overruled: bool,
-    /// What lies below the log start is known to be this leader's history.
+    /// What lies below the log start is known to be this leader's history, or will be after the truncation that is under way.
     shares_past: bool,
     /// What to remember if this subscription ends in a reset: see [`Input::Deleted`].
     pub(super) inherited: Deleted,
@@ -116,10 +116,10 @@ impl Following {
     }
 
     /// The last epoch that an empty log has inherited, if the leader may lack its records. Any leader would continue such a log, which
-    /// would then keep the producers and transactions of another history. Members of the ISR and ELR have been compared since.
+    /// would then keep the producers and transactions of another history. That goes for members too, since an election that is only
+    /// marked as unclean keeps the ELR.
     fn doubtful_past(&self, own: &Own) -> Option<LeaderEpoch> {
-        if self.shares_past || own.log.last_epoch().is_some() || own.foreign.has_foreign_epochs() || self.is_member(own)
-        {
+        if self.shares_past || own.log.last_epoch().is_some() || own.foreign.has_foreign_epochs() {
             return None;
         }
         let last = LeaderEpoch(own.log.epochs.history_below(own.log.start).last()?.epoch);
@@ -273,7 +273,7 @@ impl Following {
                 return self.diverged(theirs, own, now, effects);
             }
             ToFollower::BeginAt { leader_epoch, log_start } if leader_epoch == self.epoch() => {
-                return self.truncate(log_start, true, own, now, effects);
+                return self.begin_at(log_start, own, now, effects);
             }
             ToFollower::CopyAnew { leader_epoch, log_start, forgotten, sets_aside } if leader_epoch == self.epoch() => {
                 // An active member of the ELR lacks committed records if its disk is an old copy. For other members, the
@@ -287,6 +287,7 @@ impl Following {
                     let log = &own.log;
                     let is_intact = log.start < log.end && log.end >= forgotten && log.has(log.basis);
                     let overruled = (sets_aside || is_intact).then_some(log.start);
+                    self.shares_past = true;
                     return self.copy_anew(log_start, forgotten, overruled, own, effects);
                 }
             }
@@ -300,10 +301,26 @@ impl Following {
         None
     }
 
+    /// Resets the log to the leader's log start. A leader also answers so if it knows the epoch of a doubtful past only from its deleted
+    /// records, whose epochs it has just sent.
+    fn begin_at(&mut self, log_start: u64, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
+        if let Some(past) = self.doubtful_past(own) {
+            let theirs = EpochTable::after(&self.inherited.epochs, log_start).end_in_history(past.0, log_start);
+            if covers_past(theirs, past, own) {
+                self.shares_past = true;
+                self.subscribe(own, effects);
+                return None;
+            }
+        }
+        let reset = self.truncate(log_start, true, own, now, effects);
+        self.shares_past = reset.is_some();
+        reset
+    }
+
     /// Removes what the leader lacks. `theirs` is the end of the last record that both logs may share.
     fn diverged(&mut self, theirs: EpochEnd, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
         if let Some(past) = self.doubtful_past(own) {
-            if theirs.epoch != Some(past.0) || theirs.end < own.log.start {
+            if !covers_past(theirs, past, own) {
                 return self.truncate(0, true, own, now, effects);
             }
             self.shares_past = true;
@@ -318,6 +335,7 @@ impl Following {
         let ours = theirs.epoch.and_then(|epoch| own.log.epochs.end_offset_for(epoch, own.log.end).epoch);
         // Unless this log has the leader's epoch, the two may part before `to`. After a reset, no comparison would show that.
         let may_part_earlier = ours != theirs.epoch;
+        self.shares_past = ours.is_some() && !may_part_earlier;
         // If the logs have nothing in common, the leader's may start earlier than this one.
         let has_nothing_in_common =
             (!self.stays_comparable(to, own) && self.may_be_overruled(own)) || (to < start && may_part_earlier);
@@ -327,7 +345,7 @@ impl Following {
         }
         let loses_latest_values = self.view.config.compacts && (start..own.high_watermark.get()).contains(&to);
         if !loses_snapshot && !loses_latest_values {
-            if to < start {
+            if to < start && self.shares_past {
                 // The leader sends nothing about the records below `to`, which both logs have had.
                 self.inherited = own.deleted(to);
             }
@@ -339,6 +357,7 @@ impl Following {
         }
         if let Some(earlier) = ours.filter(|_| may_part_earlier) {
             self.ask_for_end_of(LeaderEpoch(earlier), own, effects);
+            self.is_overruled = true;
             return None;
         }
         if loses_snapshot {
@@ -352,7 +371,6 @@ impl Following {
     /// can continue, so it never starts, and none of it counts as a report.
     fn ask_for_end_of(&mut self, epoch: LeaderEpoch, own: &mut Own, effects: &mut Vec<Effect>) {
         let log = self.next_subscription(own);
-        self.is_overruled = true;
         self.send(ToLeader::Subscribe(FollowerLog { last_epoch: Some(epoch), log_end: u64::MAX, ..log }), effects);
     }
 
@@ -436,7 +454,6 @@ impl Following {
     }
 
     pub(super) fn truncation_done(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
-        self.shares_past = true;
         if !self.inherited.is_empty() && own.log.start == own.log.end {
             own.inherit(std::mem::take(&mut self.inherited));
         }
@@ -447,6 +464,7 @@ impl Following {
 
     /// There was no room to truncate the log. It is unchanged, and the leader will ask for the same again.
     pub(super) fn truncation_failed(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        self.shares_past = false;
         self.pause(NO_ROOM_PAUSE_MS, now, effects);
     }
 
@@ -565,6 +583,11 @@ impl Following {
         }
         !push.batches.is_empty()
     }
+}
+
+/// Whether the leader has had the last record below this log's start, whose epoch is `past`. `theirs` is where the leader ends that epoch.
+fn covers_past(theirs: EpochEnd, past: LeaderEpoch, own: &Own) -> bool {
+    theirs.epoch == Some(past.0) && theirs.end >= own.log.start
 }
 
 /// A leader whose log starts inside a batch sends that batch whole. If this log is empty and would begin in the middle

@@ -3,12 +3,13 @@
 use super::super::RoleName;
 use super::harness::*;
 use crate::effect::{Effect, ToLeader};
-use crate::input::{BatchSpan, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
+use crate::input::{BatchSpan, Deleted, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
 use crate::limits::{NO_ROOM_PAUSE_MS, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
 use crate::producers::Sequence;
 use crate::producers::transactions::TransactionStep;
 use crate::view::PartitionView;
 use crate::{Checkpoint, RecoveredLog};
+use log::{EpochStart, EpochTable};
 use protocol::error::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;
@@ -233,6 +234,60 @@ fn it_begins_anew_at_the_leaders_start() {
     let again = subscribed(&effects).expect("it subscribes again");
     assert_eq!((again.log_start, again.log_end, again.last_epoch), (40, 40, None));
     assert_eq!(rig.replica.high_watermark(), 40);
+}
+
+const PAST: EpochStart = EpochStart { epoch: 2, start: 0 };
+
+/// A log that has inherited [`PAST`] at offset 3, and has records of epoch 3 up to `end`. It follows a leader whose epoch is marked as
+/// unclean. Returns the first subscription, too.
+fn follow_with_past(end: u64, is_in_elr: bool) -> (Rig, FollowerLog) {
+    let mut epochs = EpochTable::after(&[PAST], 3);
+    if end > 3 {
+        epochs.assign(3, 3);
+    }
+    let mut rig = Rig::over(RecoveredLog { start: 3, end, durable_end: end, epochs, ..Rig::log(&[]) }, 0);
+    let mut marked = PartitionView { isr: [TWO].into(), ..following(TWO, 5) };
+    marked.elr.extend(is_in_elr.then_some(ME));
+    marked.unclean.epoch = Some(LeaderEpoch(5));
+    let asked = subscribed(&rig.assign(marked)).expect("a subscription");
+    (rig, asked)
+}
+
+fn withdraws_and_resets(effects: &[Effect]) -> (bool, bool) {
+    let withdraws = effects.iter().any(|effect| matches!(effect, Effect::ReportLogEnd(_)));
+    (withdraws, effects.iter().any(|effect| matches!(effect, Effect::Reset { .. })))
+}
+
+#[test]
+fn an_empty_member_of_the_elr_withdraws_only_if_the_leader_has_another_past() {
+    for (epoch, end, is_shared) in [(2, 3, true), (2, 2, false), (1, 4, false)] {
+        let (mut rig, asked) = follow_with_past(3, true);
+        assert_eq!((asked.last_epoch, asked.log_end), (Some(LeaderEpoch(2)), u64::MAX));
+        let effects = diverge(&mut rig, asked.subscription, epoch, end);
+        assert_eq!(withdraws_and_resets(&effects), (!is_shared, false), "epoch {epoch} up to {end}");
+        assert_eq!(subscribed(&effects).map(|again| again.log_end), is_shared.then_some(3));
+    }
+}
+
+#[test]
+fn an_empty_member_keeps_its_place_and_asks_only_once_if_the_leader_has_deleted_as_much() {
+    for (epochs, resets) in [(vec![PAST], false), (vec![EpochStart { epoch: 1, start: 0 }], true), (vec![], true)] {
+        let (mut rig, FollowerLog { subscription, .. }) = follow_with_past(3, true);
+        rig.step(Input::Deleted { subscription, deleted: Deleted { epochs, ..Deleted::default() } });
+        let answer = ToFollower::BeginAt { leader_epoch: LeaderEpoch(5), log_start: 3 };
+        let effects = rig.step(Input::Answered { subscription, answer });
+        assert_eq!(withdraws_and_resets(&effects), (false, resets));
+        assert_eq!(subscribed(&effects).map(|again| again.log_end), Some(3));
+    }
+}
+
+#[test]
+fn a_log_that_is_truncated_to_its_inherited_past_compares_that_too() {
+    let (mut rig, asked) = follow_with_past(5, false);
+    let question = subscribed(&diverge(&mut rig, asked.subscription, 1, 4)).expect("it subscribes again");
+    assert_eq!((rig.replica.log_end(), question.last_epoch, question.log_end), (3, Some(LeaderEpoch(2)), u64::MAX));
+    let again = subscribed(&diverge(&mut rig, question.subscription, 1, 4)).expect("it starts over");
+    assert_eq!((again.last_epoch, again.log_end), (None, 0));
 }
 
 #[test]
