@@ -16,7 +16,10 @@ use crate::vitals::discardable::DeletedTopic;
 impl<Io: CoreIo> ShardCore<Io> {
     /// Part of housekeeping. Before its first plan, a shard knows neither its unconfirmed logs nor a current image.
     pub(super) fn report_discardable(&mut self, now: Millis) {
-        if !self.planned || !self.io.is_disk_short() {
+        if self.local.is_empty() {
+            // It answers in advance, because the heartbeats wait for every shard, and an empty one seldom wakes.
+            self.io.report_discardable(self.shard.0, Some(Vec::new()));
+        } else if !self.planned || !self.io.is_disk_short() {
             self.io.report_discardable(self.shard.0, None);
         } else if now >= self.housekeeping.discardable_at {
             self.housekeeping.discardable_at = now + DISCARDABLE_CHECK_MS;

@@ -68,10 +68,18 @@ fn a_topic_is_offered_at_a_version_that_can_only_purge_it() {
 #[test]
 fn nothing_is_offered_before_the_first_plan_or_without_data_or_with_enough_room() {
     let mut core = core(&MemStorage::new());
+    find(&mut core, at(12, 0));
     assert_eq!(offered(&mut core), None);
     take(&mut core, image());
     take(&mut core, deleted(image()));
     assert_eq!(offered(&mut core), Some(Vec::new()));
     core.run_housekeeping(NOW);
     assert_eq!(core.io.discardable, None);
+}
+
+#[test]
+fn a_shard_without_partitions_answers_before_the_disk_is_short() {
+    let mut core = core(&MemStorage::new());
+    core.run_housekeeping(NOW);
+    assert_eq!(core.io.discardable, Some(Vec::new()));
 }
