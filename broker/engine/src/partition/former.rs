@@ -63,6 +63,11 @@ pub(super) fn is_kept_for_copy(log: &Log, data: &DataDir) -> bool {
     log::inspect::durable_page(data.storage(), log.dir(), AGREEMENT_PAGE).is_ok_and(|page| page.is_some())
 }
 
+/// Whether the former log goes to the strays. As in [`destination`], an unreadable page counts as a claim.
+pub(crate) fn is_claimed(log: &Log, data: &DataDir) -> bool {
+    !matches!(log::inspect::durable_page(data.storage(), log.dir(), CLAIM_PAGE), Ok(None))
+}
+
 /// Claims the former log that the next reset leaves.
 pub(super) fn claim(log: &mut Log, kept_from: u64, reported_from: u64, label: Label) -> Result<(), LogError> {
     log.sync()?;

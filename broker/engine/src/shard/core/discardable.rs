@@ -46,16 +46,30 @@ impl<Io: CoreIo> ShardCore<Io> {
         let present = std::mem::replace(&mut self.image, Arc::new(discarded));
         let makes_room = |topic: &DeletedTopic| {
             self.io.progressed();
-            self.partitions_with_data(topic.id).any(|at| !self.is_kept_by_purge(at))
+            self.partitions_with_data(topic.id).any(|at| self.purge_deletes_data(at))
         };
         let topics = topics.into_iter().filter(makes_room).take(DISCARDABLE_TOPICS_MAX).collect();
         self.image = present;
         topics
     }
 
+    /// For a partition with data. If its log is empty, they are in a former log, whose copy has not begun.
+    fn purge_deletes_data(&self, at: TopicPartition) -> bool {
+        if self.log_of(at).is_some_and(|log| log.size_bytes() > 0) {
+            return !self.is_kept_by_purge(at);
+        }
+        match self.is_former_kept_by_purge(at) {
+            Ok(is_kept) => !is_kept,
+            Err(error) => {
+                tracing::warn!(partition = %at, %error, "it is not known whether discarding this partition would make room");
+                false
+            }
+        }
+    }
+
     fn partitions_with_data(&self, topic: TopicId) -> impl Iterator<Item = TopicPartition> {
         let at = |partition| TopicPartition { topic, partition };
         let local = self.local.range(at(0)..=at(u32::MAX)).map(|(at, _)| *at);
-        local.filter(move |at| self.log_of(*at).is_some_and(|log| log.size_bytes() > 0))
+        local.filter(move |at| self.log_of(*at).is_some_and(|log| log.size_bytes() > 0 || log.former().is_some()))
     }
 }

@@ -199,6 +199,12 @@ impl<Io: CoreIo> ShardCore<Io> {
         self.may_keep_purged(at) && self.overruled_offsets(at).is_some()
     }
 
+    /// Like [`Self::is_kept_by_purge`], for the former log in its directory.
+    pub(super) fn is_former_kept_by_purge(&self, at: TopicPartition) -> Result<bool, LogError> {
+        let is_claimed = self.log_of(at).is_some_and(|log| former::is_claimed(log, &self.data));
+        Ok(is_claimed || (self.may_keep_purged(at) && self.former_in_doubt(at)?.is_some()))
+    }
+
     /// A former log that still waits for its move to the strays must not go with the partition. Neither must one whose records a recovery,
     /// an election or a resync may have lost, if there is a `kind` as which to report it.
     fn settle_former(&mut self, at: TopicPartition, kind: Option<&str>) -> Result<(), LogError> {
@@ -209,15 +215,19 @@ impl<Io: CoreIo> ShardCore<Io> {
             Some(opened) => former::settle_claim(&mut opened.log, &self.data, at)?,
             None => self.partitions.get_mut(&at).map_or(Ok(()), |partition| partition.settle_former())?,
         }
-        let agreement = self.log_of(at).map_or(Ok(None), |log| former::Agreement::of(log, &self.data))?;
-        let age_of = |epoch| self.log_of(at).map(|log| age::of_log(log, at, epoch)).unwrap_or_default();
-        let awaits_resync = self.pending_rewind(at).is_some_and(|(_, is_reported)| is_reported);
-        let in_doubt = agreement.filter(|former| awaits_resync || self.may_have_lost(at, former.epoch, age_of));
-        let Some((agreement, kind)) = in_doubt.zip(kind) else { return Ok(()) };
+        let Some((agreement, kind)) = self.former_in_doubt(at)?.zip(kind) else { return Ok(()) };
         match self.recovered.get_mut(&at) {
             Some(opened) => agreement.report(&mut opened.log, &self.data, at, kind),
             None => self.partitions.get_mut(&at).map_or(Ok(()), |partition| partition.report_former(&agreement, kind)),
         }
+    }
+
+    /// The records of a former log that a recovery, an election or a resync may have lost.
+    fn former_in_doubt(&self, at: TopicPartition) -> Result<Option<former::Agreement>, LogError> {
+        let agreement = self.log_of(at).map_or(Ok(None), |log| former::Agreement::of(log, &self.data))?;
+        let age_of = |epoch| self.log_of(at).map(|log| age::of_log(log, at, epoch)).unwrap_or_default();
+        let awaits_resync = self.pending_rewind(at).is_some_and(|(_, is_reported)| is_reported);
+        Ok(agreement.filter(|former| awaits_resync || self.may_have_lost(at, former.epoch, age_of)))
     }
 
     /// The offsets of a log that leaves this broker, if it may have acknowledged records that a recovery or an election has lost. All of

@@ -1,6 +1,6 @@
 //! The deleted topics that a shard offers for discarding, compared with what it does when they are discarded.
 
-use super::recoveries::{find, recovered_image};
+use super::recoveries::{find, recovered_image, reported};
 use super::*;
 use crate::partition::unconfirmed::mark;
 use protocol::metadata::features::Feature;
@@ -41,6 +41,20 @@ fn a_deleted_topic_is_offered_exactly_if_discarding_it_deletes_its_log() {
         take(&mut core, image);
         assert_eq!(core.data.removed().expect("lists").len(), usize::from(makes_room));
         assert_eq!(offered(&mut core), Some(Vec::new()));
+    }
+}
+
+#[test]
+fn an_old_log_whose_copy_has_not_begun_is_offered_unless_it_would_be_kept() {
+    for (image, makes_room) in [(image(), true), (recovered_image(None), false)] {
+        let (mut core, mut image) = (core(&MemStorage::new()), deleted(image));
+        find(&mut core, placed());
+        core.recovered.get_mut(&placed()).expect("it was found").log.set_aside_for_copy(0, 4).expect("room");
+        take(&mut core, image.clone());
+        assert_eq!(offered(&mut core), Some(Vec::from_iter(makes_room.then_some(placed().topic))));
+        image.fold(&Fact::TopicDiscarded(TopicDiscarded { topic: placed().topic }));
+        take(&mut core, image);
+        assert_eq!(reported(&core), u64::from(!makes_room));
     }
 }
 
