@@ -7,6 +7,7 @@ use broker_engine::partition::io::{
 use broker_engine::partition::{CutStep, Partition};
 use broker_engine::shard::core::CoreIo;
 use broker_engine::time::clocks::WallTime;
+use broker_engine::vitals::discardable::{DeletedTopic, DiscardableTable};
 use broker_replica::Checkpoint;
 use broker_replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
 use broker_replica::foreign::LinkView;
@@ -44,6 +45,9 @@ pub(super) struct Outbox {
     pub(super) out: Vec<Out>,
     /// The disk has no room for records.
     pub(super) full: bool,
+    /// The heartbeats say that the disk is short of room.
+    pub(super) is_short: bool,
+    pub(super) discardable: DiscardableTable,
     /// The watcher of free space refuses the next batch, although there is room.
     pub(super) refuses: bool,
     /// The time, as the process has it.
@@ -64,6 +68,8 @@ impl Outbox {
         Self {
             out: Vec::new(),
             full: false,
+            is_short: false,
+            discardable: DiscardableTable::default(),
             refuses: false,
             wall: WallTime::exactly(0),
             credits: true,
@@ -169,6 +175,14 @@ impl CoreIo for Outbox {
 
     fn has_many_flushes(&self) -> bool {
         false
+    }
+
+    fn is_disk_short(&self) -> bool {
+        self.is_short
+    }
+
+    fn report_discardable(&mut self, shard: usize, topics: Option<Vec<DeletedTopic>>) {
+        self.discardable.set(shard, topics);
     }
 
     fn set_aside(&mut self, at: TopicPartition) {

@@ -295,6 +295,7 @@ impl Quorum {
         member.sessions.on_vitals(image, from, vitals, member.clock.shows(now));
         member.sessions.on_loads(image, from, report.loads);
         member.sessions.on_disk_room(from.broker, report.is_short_of_room);
+        member.sessions.on_discardable(from.broker, report.discardable);
         if let Some(backup) = report.backup {
             member.sessions.on_backup_report(image, from, backup, member.clock.shows(now));
         }

@@ -56,6 +56,10 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    pub(super) fn is_disk_short(&self) -> bool {
+        self.room == Room::Short
+    }
+
     /// The syncs that are running do not end before `until`.
     pub(super) fn hang(&mut self, now: Millis, until: Millis) {
         self.syncs.iter_mut().filter(|(_, ends)| *ends > now).for_each(|(_, ends)| *ends = until.max(*ends));
@@ -145,14 +149,16 @@ impl World {
                 loads.push((at, Load { size_bytes, in_bytes_per_second: size_bytes / 60, out_bytes_per_second: 0 }));
             }
         }
-        let Monitor { vitals, room, backup, unmended_damage, .. } = &node.monitor;
+        let Monitor { vitals, backup, unmended_damage, .. } = &node.monitor;
+        let is_short_of_room = node.monitor.is_disk_short();
         let (local, reporting) = (node.clock.shows(self.now), &process.links.reporting);
         Some(Report {
             sent_at: self.now,
             disk_counter: node.disk_counter(),
             vitals: self.plan.vitals.then(|| vitals.clone()),
             loads,
-            is_short_of_room: *room == Room::Short,
+            is_short_of_room,
+            discardable: is_short_of_room.then(|| process.shard().io.discardable.oldest(1)),
             unmended_damage: unmended_damage.clone(),
             backup: backup.for_heartbeat(local),
             links: reporting.reports.for_heartbeat(local),

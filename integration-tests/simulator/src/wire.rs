@@ -16,7 +16,7 @@ use controller::decide::command::{AlterPartitions, Command, Heartbeat, Registere
 use kafka::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
-use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
+use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
 use protocol::rpc::pb::admin::v1::{BackupReport, LinkReport};
 use protocol::rpc::pb::metadata::v1::FeedItem;
 use protocol::vitals::{Load, Vitals};
@@ -251,6 +251,8 @@ pub(super) struct Report {
     pub(super) vitals: Option<Vitals>,
     pub(super) loads: Vec<(TopicPartition, Load)>,
     pub(super) is_short_of_room: bool,
+    /// While it is short of room, the deleted topics of which it would delete data.
+    pub(super) discardable: Option<Vec<TopicId>>,
     /// Empty if its scrubber has left nothing unmended.
     pub(super) unmended_damage: String,
     pub(super) backup: Option<BackupReport>,

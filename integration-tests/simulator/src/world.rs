@@ -404,6 +404,7 @@ impl World {
             return Ok(());
         }
         process.links.is_short_of_room = self.outside.as_ref().is_some_and(|outside| outside.short_until > now);
+        process.set_disk_short(node.monitor.is_disk_short());
         process.take(message, now, &mut self.laws)?;
         self.laws.after(now, id, &self.nodes)?;
         if self.was_struck_midway(id)? { Ok(()) } else { self.carry_out_turn(id, life) }

@@ -272,6 +272,11 @@ impl Process {
         Now { at: self.setup.clock.shows(now), lease: self.lease }
     }
 
+    /// Tells the shard what the heartbeats say about the disk.
+    pub(super) fn set_disk_short(&mut self, is_short: bool) {
+        self.core.io.is_short = is_short;
+    }
+
     fn begin_turn(&mut self, now: Millis) {
         self.touched.clear();
         let (wall, credits) = (self.follow_clocks(now), !self.is(Point::CreditsScarce));
