@@ -3,7 +3,7 @@
 use crate::program;
 use crate::recovery::await_copies;
 use deploy::dev::layout::{NodeName, Role};
-use integration_tests::kit::{Options, TestCluster, eventually};
+use integration_tests::kit::{Options, SmallDisk, TestCluster, eventually};
 use protocol::metadata::broker_copy::FILE_NAME;
 use std::collections::BTreeSet;
 use std::fs;
@@ -51,6 +51,41 @@ fn a_deleted_topic_can_be_restored_after_all_brokers_restarted() {
     cluster.produce("orders-again", 2_000..2_100);
     assert_eq!(cluster.consume("orders-again"), (0..2_100).collect());
     assert_eq!(cluster.consume("orders"), BTreeSet::new());
+}
+
+#[test]
+fn a_full_disk_costs_only_the_deleted_topics_that_have_data_on_it() {
+    let cluster = TestCluster::formatted(program(), &Options::default());
+    let small = cluster.data_dir(NodeName::broker(1));
+    let disk = match SmallDisk::mount(&cluster.folder().join("disk"), &small) {
+        Ok(disk) => disk,
+        Err(why) => return eprintln!("SKIPPED: a full disk: {why}"),
+    };
+    cluster.start_all();
+    for topic in ["empty", "orders"] {
+        cluster.run(&format!("topic create {topic} --partitions 1 --replicas 3 --config min.insync.replicas=3"));
+    }
+    cluster.await_in_sync(3);
+    cluster.produce("orders", 0..1_000);
+    // It is deleted first, so it would be the first to go if the broker did not name the other.
+    cluster.run("topic delete empty --yes");
+    let deleted = cluster.json("topic delete orders --yes");
+    let id = deleted["deleted"][0]["topic_id"].as_str().expect("the command names the id");
+    // In the order in which a log moves through them, so that none is missed on its way.
+    let left = || ["partitions", "removed", "strays"].map(|folder| traces(&small.join(folder), id)).concat();
+    assert_eq!(left().len(), 1, "a disk with room keeps the log");
+
+    disk.fill().expect("its own file system");
+    eventually("the full broker has nothing of the topic", || match left() {
+        found if found.is_empty() => Ok(()),
+        found => Err(format!("{found:?}")),
+    });
+    cluster.await_report("topic list --deleted", "only the empty topic can be restored", |listed| {
+        let restorable = listed["topics"].as_array().into_iter().flatten().filter(|topic| topic["restorable"] == true);
+        restorable.map(|topic| topic["name"].as_str()).eq([Some("empty")])
+    });
+    // The file system can be unmounted when nobody uses it.
+    cluster.kill_all();
 }
 
 /// Restarts the controllers from snapshots. Otherwise they send a starting broker their short history, and with it every fact.
