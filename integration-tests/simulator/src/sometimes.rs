@@ -430,6 +430,10 @@ planted::listed! {
         RecoveryLostAnchor,
         AnchorForgotten,
         LateCloneHalted,
+        /// A cluster that had halted wrote the pin of a rival, before any take-over.
+        HaltedClusterDisputed,
+        /// The cut that the pin of a rival keeps was read.
+        RivalsCutRead,
         StoreClockPassedPin,
         PipelineReplaced,
         TransactionMetUncleanElection,

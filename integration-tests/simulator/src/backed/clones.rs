@@ -53,9 +53,25 @@ impl Simulation {
             (!is_noticed).then(|| "neither the cluster nor its clone has halted".to_owned())
         })?;
         self.tally.sometimes(Sometimes::CloneNoticed);
+        if self.backed(original).plan.has(Variation::Disputes) {
+            self.await_dispute(original)?;
+        }
         self.unlinked.pop().iter_mut().for_each(|clone| clone.report_to(&mut self.tally));
         self.resume_cuts(original, self.now)?;
         self.finish_backups()
+    }
+
+    /// Both clusters run on. The one that has halted has to write a pin, which keeps restores from the other's cuts.
+    fn await_dispute(&mut self, original: usize) -> Result<(), String> {
+        self.wait_for(Law::CutsResume, |all| {
+            let run = all.backed(original);
+            let verdict = run.laws.note_cuts_of_clone();
+            run.check(verdict);
+            run.objects_of_rivals().is_empty().then(|| "a halted cluster does not dispute the other's cuts".to_owned())
+        })?;
+        self.tally.sometimes(Sometimes::HaltedClusterDisputed);
+        let run = self.backed(original);
+        run.laws.judge_disputes().map_err(|text| run.world.trace.locate(text))
     }
 
     /// Waits for a complete cut from after this time. The operator takes the history over if the original has halted.

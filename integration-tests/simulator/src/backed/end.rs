@@ -57,9 +57,12 @@ impl Simulation {
         })?;
         self.judge_backed_logs()?;
         for run in self.clusters().filter_map(Cluster::backed) {
-            run.laws.judge_disputes().map_err(|text| run.world.trace.locate(text))?;
+            let of_rivals = run.objects_of_rivals();
+            run.laws
+                .judge_disputes()
+                .and_then(|()| run.laws.judge_pins_of_rivals(&run.world, &of_rivals))
+                .map_err(|text| run.world.trace.locate(text))?;
             // No clone is left, so the operator ends all disputes.
-            let of_rivals = run.objects_of_pins(|name| Rival::of_pin(name).is_some());
             run.refused_pins().iter().chain(&of_rivals).for_each(|object| run.bucket.objects.remove(object));
             run.laws
                 .judge(&run.world)
@@ -168,6 +171,10 @@ impl Backed {
     /// A pin of the operator that has lost the race with an expiry stays until it is removed, and `verify` rightly misses its cut.
     pub(super) fn refused_pins(&self) -> Vec<String> {
         self.objects_of_pins(|name| name.starts_with(PIN) && !self.laws.cuts.pins.contains_key(name))
+    }
+
+    pub(super) fn objects_of_rivals(&self) -> Vec<String> {
+        self.objects_of_pins(|name| Rival::of_pin(name).is_some())
     }
 
     /// The pins with such names, and their witnesses.

@@ -61,6 +61,8 @@ planted::listed! {
         ReportedDamage,
         /// Lasting damage strikes objects of several kinds at once, among them maps, pins and the newest cut.
         WideDamage,
+        /// A cluster and its clone run on until the one that has halted disputes the other's cuts.
+        Disputes,
     }
 }
 

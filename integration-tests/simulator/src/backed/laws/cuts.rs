@@ -10,7 +10,7 @@ use crate::plan::INPUT;
 use crate::sometimes::Sometimes;
 use crate::world::World;
 use archive::testing::{MemoryStore, TestHost, block_on};
-use archive::{Archive, ArchiveError, Chosen, Copied, Keys, Moment, Part, State, Topics, Wanted};
+use archive::{Archive, ArchiveError, Chosen, Copied, Keys, Moment, Part, Rival, State, Topics, Wanted};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use protocol::batch::Header;
@@ -22,6 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const YEAR_MS: u64 = 365 * 86_400_000;
+
+type Batches = BTreeMap<TopicPartition, Vec<(Header, Bytes)>>;
 
 #[derive(Default)]
 pub(in crate::backed) struct Cuts {
@@ -40,8 +42,8 @@ pub(in crate::backed) struct Cuts {
     pub(in crate::backed) is_shared: bool,
     /// The cuts that it has written.
     pub(super) of_clone: BTreeSet<u64>,
-    /// This cluster has written the pin of a rival.
-    pub(super) has_disputed: bool,
+    /// The rivals whose pins this cluster has written.
+    pub(super) disputes: Vec<Rival>,
     /// The cuts that may have been taken while the cluster was a mirror.
     pub(super) of_mirror: BTreeSet<u64>,
     /// All cuts up to this one were read.
@@ -135,14 +137,26 @@ impl Cuts {
         cut < self.first_of_window() && !self.pins.values().any(|pinned| *pinned == cut)
     }
 
-    /// The latest time at which a cut may have been written. One of a clone came before the cluster's next own.
-    fn written_by(&self, number: u64) -> Option<Millis> {
-        let own = (number..=self.written.len() as u64).find(|later| !self.of_clone.contains(later))?;
-        self.get(own).map(|(_, at)| *at)
+    /// The latest time at which the newest complete cut may have been written. One of a clone came before the cluster's next own.
+    fn completed_by(&self, now: Millis) -> Option<Millis> {
+        let by_clone = self.of_clone.iter().filter_map(|number| Some(self.get(*number)?.0.head().complete));
+        let number =
+            by_clone.chain(self.complete.last().copied()).max().filter(|number| self.get(*number).is_some())?;
+        let own = (number..=self.written.len() as u64).find(|later| !self.of_clone.contains(later));
+        Some(own.and_then(|own| self.get(own)).map_or(now, |(_, at)| *at))
+    }
+
+    /// The cut of a moment, with the batches of the partitions for which it is complete.
+    pub(super) fn restore(&self, archive: &Archive, moment: Moment) -> Result<(Chosen, Batches), String> {
+        let name = format!("{moment:?}");
+        let wanted = Wanted { moment, topics: Topics::All, groups: true, inexact: true };
+        let chosen = block_on(archive.choose(&wanted)).map_err(|error| self.broken(&name, &error))?;
+        let found = complete_partitions(archive, &chosen).map_err(|error| self.broken(&name, &error))?;
+        Ok((chosen, found))
     }
 
     /// The law that an error of a reader breaks.
-    fn broken(&self, what: &str, error: &ArchiveError) -> String {
+    pub(super) fn broken(&self, what: &str, error: &ArchiveError) -> String {
         let is_gone = matches!(error, ArchiveError::Missing { .. } | ArchiveError::NotInBackup(_));
         let law =
             if is_gone && !self.deleted.is_empty() { Law::NothingNeededExpires } else { Law::CutsRestoreTheirEnds };
@@ -175,10 +189,7 @@ impl Cuts {
 }
 
 /// The batches of the partitions for which a cut is complete.
-fn complete_partitions(
-    archive: &Archive,
-    chosen: &Chosen,
-) -> Result<BTreeMap<TopicPartition, Vec<(Header, Bytes)>>, ArchiveError> {
+fn complete_partitions(archive: &Archive, chosen: &Chosen) -> Result<Batches, ArchiveError> {
     let complete = chosen.spans.keys().copied().filter(|at| chosen.lacks.iter().all(|lack| lack.at != *at));
     let from: BTreeMap<_, _> = complete.map(|at| (at, 0)).collect();
     let mut found: BTreeMap<_, Vec<_>> = from.keys().map(|at| (*at, Vec::new())).collect();
@@ -195,6 +206,22 @@ impl BackupLaws {
         self.is_copy && self.cuts.is_shared
     }
 
+    fn note_cut_of_clone(&mut self, state: State) {
+        self.cuts.of_clone.insert(state.head().number);
+        self.cuts.written.push((state, 0));
+        self.note_mirror();
+    }
+
+    /// Notes the clone's cuts before they can expire. The cluster's own were noted when the store took them.
+    pub(in crate::backed) fn note_cuts_of_clone(&mut self) -> Result<(), String> {
+        let archive = self.cuts.archive.clone().filter(|_| self.cuts.is_shared && !self.is_copy);
+        let Some(archive) = archive else { return Ok(()) };
+        while let Some(state) = self.cuts.next(&archive).map_err(|error| self.cuts.broken("a clone's cut", &error))? {
+            self.note_cut_of_clone(state);
+        }
+        Ok(())
+    }
+
     /// The store has taken a cut.
     pub(in crate::backed) fn cut_written(&mut self, world: &mut World) -> Result<(), String> {
         let Some(archive) = self.cuts.archive.clone().filter(|_| !self.is_copy) else { return Ok(()) };
@@ -205,9 +232,7 @@ impl BackupLaws {
             if !self.cuts.is_shared || block_on(archive.read_cut(state.head().number + 1)).is_err() {
                 break state;
             }
-            self.cuts.of_clone.insert(state.head().number);
-            self.cuts.written.push((state, 0));
-            self.note_mirror();
+            self.note_cut_of_clone(state);
         };
         self.judge_freshness(&state)?;
         self.judge_copier(&state)?;
@@ -333,15 +358,12 @@ impl BackupLaws {
     }
 
     /// Restores every partition for which a cut is complete, and compares it with what was committed at its end.
-    fn read(&mut self, world: &World, moment: Moment) -> Result<(), String> {
+    pub(super) fn read(&mut self, world: &World, moment: Moment) -> Result<(), String> {
         let Some(archive) = self.cuts.archive.clone() else { return Ok(()) };
         if matches!(moment, Moment::Cut(number) if self.cuts.of_clone.contains(&number)) {
             return Ok(());
         }
-        let name = format!("{moment:?}");
-        let wanted = Wanted { moment, topics: Topics::All, groups: true, inexact: true };
-        let chosen = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken(&name, &error))?;
-        let found = complete_partitions(&archive, &chosen).map_err(|error| self.cuts.broken(&name, &error))?;
+        let (chosen, found) = self.cuts.restore(&archive, moment)?;
         let number = chosen.state.head().number;
         // The other cluster has written it, and this one has written no cut since.
         if self.cuts.is_shared && self.cuts.get(number).is_none() {
@@ -418,6 +440,7 @@ impl BackupLaws {
     /// After an expiry: the window is long enough, and its first cut, the pinned ones and that of a restore can be read.
     pub(in crate::backed) fn judge_window(&mut self, world: &World, keep_ms: Millis) -> Result<(), String> {
         let (Some(archive), Some(_)) = (self.cuts.archive.clone(), self.cuts.newest()) else { return Ok(()) };
+        self.note_cuts_of_clone()?;
         let floor = self.cuts.floor(&archive)?;
         // A clone does not know when the newer cuts were written. The original judges the length of their common window.
         if floor > 1 && !self.is_clone() {
@@ -426,8 +449,7 @@ impl BackupLaws {
             let unqueued =
                 (1..=floor).rfind(|number| self.cuts.get(*number).is_none_or(|(it, _)| !it.head().was_queued));
             let taken_after = unqueued.and_then(|number| self.cuts.get(number - 1)).map_or(0, |(_, at)| *at);
-            let newest = self.cuts.complete.last().and_then(|number| self.cuts.written_by(*number));
-            let age = newest.map_or(0, |at| at.saturating_sub(taken_after));
+            let age = self.cuts.completed_by(world.now).map_or(0, |at| at.saturating_sub(taken_after));
             let what = || format!("a window of {keep_ms} ms begins with cut {floor}, which is at most {age} ms old");
             holds(Law::NothingNeededExpires, age >= keep_ms * 9 / 10, what)?;
         }

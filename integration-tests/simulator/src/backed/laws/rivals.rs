@@ -2,16 +2,16 @@
 
 use super::BackupLaws;
 use crate::laws::{Law, holds};
+use crate::sometimes::Sometimes;
+use crate::world::World;
 use archive::testing::block_on;
 use archive::{Moment, Rival, Topics, Wanted};
 
 impl BackupLaws {
     /// The store has taken a pin from this cluster.
     pub(in crate::backed) fn pin_written(&mut self, name: &str) -> Result<(), String> {
-        if Rival::of_pin(name).is_none() {
-            return Ok(());
-        }
-        self.cuts.has_disputed = true;
+        let Some(rival) = Rival::of_pin(name) else { return Ok(()) };
+        self.cuts.disputes.push(rival);
         holds(Law::CutsResume, self.cuts.is_shared, || format!("a cluster without a clone writes the pin {name}"))
     }
 
@@ -20,7 +20,7 @@ impl BackupLaws {
         let (cuts, law) = (&self.cuts, Law::RestoredTopicEqualsItsCut);
         let Some(archive) = cuts.archive.as_ref().filter(|_| cuts.is_shared) else { return Ok(()) };
         let rivals = block_on(archive.rivals()).map_err(|error| law.broken(format!("no pin is listed: {error}")))?;
-        let of_clone = cuts.of_clone.last().copied().filter(|_| cuts.has_disputed);
+        let of_clone = cuts.of_clone.last().copied().filter(|_| !cuts.disputes.is_empty());
         let aims = rivals.iter().map(|rival| rival.seen).chain(of_clone);
         let times = aims.filter_map(|number| cuts.get(number)).map(|(state, _)| Moment::Time(state.head().time_ms));
         for moment in times.chain([Moment::Latest]) {
@@ -29,6 +29,29 @@ impl BackupLaws {
             let cut = state.head();
             let is_disputed = of_clone == Some(cut.number) || rivals.iter().any(|rival| rival.disputes(cut));
             holds(law, !is_disputed, || format!("{wanted:?} leads to cut {}, despite {rivals:?}", cut.number))?;
+        }
+        Ok(())
+    }
+
+    /// Each pin of a rival has to keep a cut that can be restored. That has this cluster's records, unless it is the clone's and this
+    /// cluster has not claimed it. `objects` are those pins and their witnesses.
+    pub(in crate::backed) fn judge_pins_of_rivals(&mut self, world: &World, objects: &[String]) -> Result<(), String> {
+        let Some(archive) = self.cuts.archive.clone().filter(|_| self.cuts.is_shared) else { return Ok(()) };
+        let pins = block_on(archive.pins()).map_err(|error| self.cuts.broken("the pins", &error))?;
+        for pin in pins.into_iter().map(|pinned| pinned.pin) {
+            let Some(rival) = Rival::of_pin(&pin.name) else { continue };
+            // A pin that has lost the race with an expiry was refused, and has no witness.
+            let has_witness = objects.iter().any(|it| it.contains("/witnesses/") && it.ends_with(&pin.name));
+            if !has_witness && pin.cut < self.cuts.first_of_window() {
+                continue;
+            }
+            let is_claimed = rival.last_own > 0 && self.cuts.disputes.contains(&rival);
+            if is_claimed || !self.cuts.of_clone.contains(&pin.cut) {
+                self.read(world, Moment::Pin(pin.name))?;
+            } else {
+                self.cuts.restore(&archive, Moment::Pin(pin.name))?;
+            }
+            self.tally.sometimes(Sometimes::RivalsCutRead);
         }
         Ok(())
     }
