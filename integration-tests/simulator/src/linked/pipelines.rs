@@ -19,7 +19,7 @@ use broker_replica::read::FetchQuery;
 use protocol::error::ErrorCode;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use transactions::Partition;
 
 /// What the names of the pipelines' groups and transactional ids begin with.
@@ -232,11 +232,12 @@ impl Pair {
         }
         inputs.truncate(INPUTS_MAX);
         pipeline.next_position = inputs.last().map_or(pipeline.position, |(offset, _)| offset + 1);
-        let (mut pieces, mut all) = (VecDeque::new(), Vec::new());
+        let (mut pieces, mut all, mut topics) = (VecDeque::new(), Vec::new(), BTreeSet::new());
         let count = *self.rng.one_of(&[1, 2, 2, 3]);
         for (at, topic) in self.rng.shuffled(&outputs).into_iter().take(count) {
             let values = self.new_values();
             all.extend(values.iter().copied());
+            topics.insert(at.topic);
             pieces.push_back(Piece::Batch { at, topic, values });
         }
         pieces.extend((!inputs.is_empty()).then_some(Piece::Offset));
@@ -248,6 +249,7 @@ impl Pair {
         let number = all[0];
         pipeline.worker.begin(number, pieces, self.rng.chance(85));
         (pipeline.worker.offset, pipeline.reads) = (i64::try_from(pipeline.next_position).unwrap_or(i64::MAX), false);
-        self.laws.transaction_begins(number, Transaction { pipeline: pipeline.worker.name.id, inputs, values: all });
+        let transaction = Transaction { pipeline: pipeline.worker.name.id, inputs, values: all };
+        self.laws.transaction_begins(number, transaction, topics);
     }
 }

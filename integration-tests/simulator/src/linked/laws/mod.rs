@@ -174,9 +174,9 @@ impl LinkLaws {
                     cut.topics.iter().any(|it| it.topic_id[..] == id.0.as_bytes()[..] && !it.partitions.is_empty())
                 });
                 self.note_empty_logs();
-                // These are never deleted or excluded, so their bound lasts whatever an earlier dry run has said.
+                // A topic's bound begins now, whatever an earlier dry run has said.
                 for topic in from.quorum.image.topics.iter() {
-                    if [INPUT, LEDGER, TABLE].contains(&topic.name.as_str()) && self.bounds.has_begun(topic.id) {
+                    if self.bounds.has_begun(topic.id) {
                         self.owners.joined_cut(topic.id);
                     }
                 }
@@ -221,6 +221,7 @@ impl LinkLaws {
                 && state(owner, *id).zip(state(mirror, *id)).is_some_and(|(one, other)| one.owns() && other.copies())
         };
         self.bounds.follow_topics(owner.topics.iter().map(|topic| topic.id).filter(is_bound), now);
+        self.owners.follow_topics(|id| state(owner, id).is_some() && state(mirror, id).is_some());
     }
 
     /// The link has ended, and the copies are deleted with their strays.
@@ -492,7 +493,8 @@ impl LinkLaws {
         self.apart.get(&topic) == Some(&true)
     }
 
-    pub(super) fn transaction_begins(&mut self, number: u64, transaction: Transaction) {
+    pub(super) fn transaction_begins(&mut self, number: u64, transaction: Transaction, outputs: BTreeSet<TopicId>) {
+        self.owners.outputs.insert(number, outputs);
         self.transactions.begin(number, transaction);
     }
 
@@ -517,7 +519,7 @@ impl LinkLaws {
         now: Millis,
     ) -> Result<(), String> {
         self.tally.sometimes(Sometimes::TransactionCommitted);
-        self.transactions.acknowledged.insert(number, self.owners.promise(side, asked_at, now));
+        self.transactions.acknowledged.insert(number, self.owners.committed(side, number, asked_at, now));
         match self.forbidden_commits.get(&number) {
             Some((era, ..)) if *era != self.owners.era() => _ = self.forbidden_commits.remove(&number),
             Some((_, false, text)) => return Err(text.clone()),

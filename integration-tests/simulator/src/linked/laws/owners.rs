@@ -26,6 +26,8 @@ pub(super) struct Promise {
     pub(super) era: usize,
     /// None for the commit of a transaction.
     at: Option<TopicPartition>,
+    /// The number of that transaction.
+    transaction: Option<u64>,
     /// The cluster took the request no earlier than this.
     taken_at: Millis,
     pub(super) answered_at: Millis,
@@ -35,8 +37,11 @@ pub(super) struct Promise {
 pub(super) struct Owners {
     /// In thousandths.
     slowest_clock: u64,
-    /// By era, the topics that had not joined the cut when the operator failed over. Their bound had not begun.
-    left_out: BTreeSet<(usize, TopicId)>,
+    /// By era, the topics that had not joined the cut at the operator's dry run, and whether they have since. Only then has their
+    /// bound begun.
+    left_out: BTreeMap<(usize, TopicId), bool>,
+    /// The topics that each transaction writes to.
+    pub(super) outputs: BTreeMap<u64, BTreeSet<TopicId>>,
     /// The first is the creation of the topics.
     openings: Vec<Opening>,
     /// All brokers of the former owner have been down at once since the last opening.
@@ -53,7 +58,8 @@ impl Owners {
     pub(super) fn new(slowest_clock: u64) -> Self {
         Self {
             slowest_clock,
-            left_out: BTreeSet::new(),
+            left_out: BTreeMap::new(),
+            outputs: BTreeMap::new(),
             openings: vec![Opening {
                 side: Side::East,
                 at: 0,
@@ -89,12 +95,21 @@ impl Owners {
     /// The cut of a failover may leave this partition out. `is_new`: its topic may have been restored since an RPO has covered it.
     pub(super) fn may_be_left_out(&mut self, at: TopicPartition, is_new: bool) {
         if is_new || !self.safe_before.contains_key(&(self.era(), Some(at))) {
-            self.left_out.insert((self.era(), at.topic));
+            self.left_out.insert((self.era(), at.topic), false);
         }
     }
 
     pub(super) fn joined_cut(&mut self, topic: TopicId) {
-        self.left_out.remove(&(self.era(), topic));
+        let era = self.era();
+        self.left_out.entry((era, topic)).and_modify(|has_joined| *has_joined = true);
+    }
+
+    /// A topic that is deleted or excluded has to join the cut again.
+    pub(super) fn follow_topics(&mut self, is_linked: impl Fn(TopicId) -> bool) {
+        let now = self.era();
+        for ((era, topic), has_joined) in &mut self.left_out {
+            *has_joined &= *era != now || is_linked(*topic);
+        }
     }
 
     /// A topic is outside the link, so no bound stops its writes.
@@ -132,7 +147,12 @@ impl Owners {
 
     pub(super) fn promise(&self, side: Side, taken_at: Millis, answered_at: Millis) -> Promise {
         let era = self.openings.iter().rposition(|opening| opening.side == side).unwrap_or_default();
-        Promise { era, at: None, taken_at, answered_at }
+        Promise { era, at: None, transaction: None, taken_at, answered_at }
+    }
+
+    /// A cluster acknowledges the commit of a transaction.
+    pub(super) fn committed(&self, side: Side, number: u64, taken_at: Millis, answered_at: Millis) -> Promise {
+        Promise { transaction: Some(number), ..self.promise(side, taken_at, answered_at) }
     }
 
     /// How often the owner has changed.
@@ -184,9 +204,10 @@ impl Owners {
             )
         };
         let is_bound = |it: &Promise| {
-            let has_joined = |at: &TopicPartition| !self.left_out.contains(&(it.era, at.topic));
             // A commit is lost with its records.
-            it.at.as_ref().map_or_else(|| self.tied.iter().all(has_joined), has_joined)
+            let outputs = it.transaction.into_iter().flat_map(|number| self.outputs[&number].iter().copied());
+            let mut topics = outputs.chain(it.at.map(|at| at.topic));
+            topics.all(|topic| self.left_out.get(&(it.era, topic)) != Some(&false))
         };
         let mut first = BTreeMap::new();
         for (promise @ Promise { era, answered_at, .. }, name) in lost {
@@ -253,12 +274,28 @@ mod tests {
             [1, 2].map(|id| TopicPartition { topic: TopicId(uuid::Uuid::from_u128(id)), partition: 0 });
         for (joined, expected) in [(other, None), (output, Some(Law::BoundHolds))] {
             let mut owners = Owners::new(1_000);
-            owners.tied.insert(output);
+            owners.tied.extend([output, other]);
+            owners.outputs.insert(7, [output.topic].into());
             owners.may_be_left_out(output, false);
             owners.may_be_left_out(other, false);
             owners.joined_cut(joined.topic);
-            let lost = [2_000, 8_000].map(|at| (owners.promise(Side::East, at, at), String::new()));
+            let lost = [2_000, 8_000].map(|at| (owners.committed(Side::East, 7, at, at), String::new()));
             owners.opened(Side::West, 20_000, true, Some(5_000));
+            assert_eq!(broken(owners.judge_losses(&lost)), expected);
+        }
+    }
+
+    #[test]
+    fn a_topic_that_joins_the_cut_after_the_dry_run_is_bound_until_it_leaves_the_link() {
+        let at = TopicPartition { topic: TopicId(uuid::Uuid::from_u128(1)), partition: 0 };
+        for (stays, expected) in [(true, Some(Law::BoundHolds)), (false, None)] {
+            let mut owners = Owners::new(1_000);
+            owners.may_be_left_out(at, true);
+            owners.joined_cut(at.topic);
+            owners.follow_topics(|_| stays);
+            let lost = [2_000, 8_000].map(|now| (owners.wrote(Side::East, at, now), String::new()));
+            owners.opened(Side::West, 20_000, true, Some(5_000));
+            owners.follow_topics(|_| false);
             assert_eq!(broken(owners.judge_losses(&lost)), expected);
         }
     }
@@ -266,8 +303,8 @@ mod tests {
     #[test]
     fn losses_need_a_failover_and_span_at_most_the_bound() {
         let mut owners = Owners::new(960);
-        let lost =
-            |last| [2_000, last].map(|at| (Promise { era: 0, at: None, taken_at: at, answered_at: at }, String::new()));
+        let first = owners.promise(Side::East, 0, 0);
+        let lost = |last| [2_000, last].map(|at| (Promise { taken_at: at, answered_at: at, ..first }, String::new()));
         assert_eq!(broken(owners.judge_losses(&lost(2_000))), Some(Law::SwitchoverLosesNothing));
         owners.opened(Side::West, 9_000, true, Some(960));
         assert_eq!(owners.judge_losses(&lost(3_000)), Ok(()));
