@@ -32,6 +32,8 @@ pub(super) const OVERTAKEN: &str = "link-overtaken";
 
 /// The field by which a refusal says that both clusters may have given out the same producer ids.
 const SAME_PRODUCER_IDS: &str = "producer-ids";
+/// The field by which it says that the mirror would allow more than the owner.
+const WIDER_ACCESS: &str = "access";
 
 /// From the warning that the old owner is not under its bound, as it is for a moment after a switchover.
 const STILL_WRITES: &str = "takes writes until it hears";
@@ -90,6 +92,8 @@ pub(super) struct Operator {
     pub(super) removed: Option<(LinkTerms, bool)>,
     /// The mirror that has refused the link because of its producer ids, while its producers are stopped for that.
     accepts_clash_in: Option<Side>,
+    /// After the faults, a command was refused because of the mirror's rights, and the operator has yet to act on that.
+    pub(super) must_narrow_rights: bool,
     next_incident_at: Millis,
     /// The cluster that should fail over.
     fails_over: Option<Side>,
@@ -312,6 +316,9 @@ impl Pair {
         }
         if outcome.as_ref().is_err_and(|error| error.field == SAME_PRODUCER_IDS) {
             self.accept_clash(side);
+        }
+        if !self.has_faults && outcome.as_ref().is_err_and(|error| error.field == WIDER_ACCESS) {
+            self.operator.must_narrow_rights = true;
         }
         let response = match outcome {
             Ok(LinkResponse::Coordinator(CoordinatorResponse { response: Some(response) })) => response,

@@ -36,8 +36,9 @@ impl Pair {
             let suspended = &link.access.suspended.acls;
             self.laws.tally.saw_if(!suspended.is_empty(), Sometimes::RightSuspended);
             let mut removed: Vec<Acl> = suspended.iter().filter(|_| self.rng.chance(40)).map(Acl::from).collect();
-            // A link refuses to include a topic to which the mirror gives more rights. The operator does as that error says.
-            if !self.has_faults && link.state.copies() && link.terms.excluded_topics.matches(LATE) {
+            // A link refuses to include a topic to which the mirror gives more rights. Only then does the operator remove them.
+            let is_refused = link.state.copies() && std::mem::take(&mut self.operator.must_narrow_rights);
+            if is_refused && link.terms.excluded_topics.matches(LATE) {
                 let theirs: Vec<_> = self.worlds[side.other()].quorum.image.access.authorizer.acls.iter().collect();
                 let only_here = image.access.authorizer.acls.iter().filter(|acl| !theirs.contains(acl));
                 removed.extend(only_here.map(|acl| Acl::from(&acl)).filter(covers_late));
