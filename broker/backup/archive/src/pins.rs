@@ -48,6 +48,19 @@ impl Archive {
         if stored.lasts_ms == 0 { self.write_witness(&stored).await } else { Ok(()) }
     }
 
+    /// Finishes what an earlier attempt at a lasting pin has left under this name. False if that is nothing, and true only once a
+    /// witness keeps the cut. Fails like [`Archive::pin`] if the cut has expired or was replaced, or only a damaged pin is left.
+    pub async fn finish_pin(&self, name: &str) -> Result<bool> {
+        let Some(pinning) = self.find_pinning(name).await? else { return Ok(false) };
+        self.replacement(&pinning).await?.map_or(Ok(()), Err)?;
+        let Pinning { pin, witnesses, .. } = pinning;
+        match pin {
+            Ok(pin) if !witnesses.contains_key(&pin.cut) => self.pin(&pin).await.map(|()| true),
+            Err(damage) if witnesses.is_empty() => Err(damage),
+            _ => Ok(true),
+        }
+    }
+
     /// Returns the pin that the store has.
     async fn write_pin(&self, pin: &pb::Pin) -> Result<pb::Pin> {
         check_pin_name(&pin.name)?;

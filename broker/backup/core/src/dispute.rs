@@ -1,7 +1,7 @@
 //! Leaves the pin of a [`Rival`] in the store, for an archivist that has found another cluster's cuts. It writes nothing else.
 //!
-//! Invariant: the cut that the pin's name calls the cluster's last own one has passed [`Lineage::is_foreign`]. Damage can make it an
-//! earlier one, which only disputes more cuts.
+//! Invariants: the cut that the pin's name calls the cluster's last own one has passed [`Lineage::is_foreign`]. Damage can make it an
+//! earlier one, which only disputes more cuts. A pin counts as written only once it has a witness, which shows that it keeps its cut.
 
 use archive::{Archive, ArchiveError, Completion, Rival, Verdict};
 use protocol::rpc::pb::archive::v1 as pb;
@@ -19,6 +19,14 @@ pub struct Dispute {
     pub(crate) has_lost_records: bool,
 }
 
+/// What the store has under the name of a rival.
+enum Found {
+    Nothing,
+    Witnessed,
+    /// A pin that keeps no cut and can get no witness. Brokers cannot remove it, so its name is taken.
+    Spoiled(ArchiveError),
+}
+
 /// Returns all rivals that the store then has.
 pub(crate) async fn pin(archive: &Archive, dispute: &Dispute) -> Result<Vec<Rival>, ArchiveError> {
     let (floor, seen) = (archive.floor().await?, dispute.seen);
@@ -30,14 +38,50 @@ pub(crate) async fn pin(archive: &Archive, dispute: &Dispute) -> Result<Vec<Riva
         true => *known == rival,
         false => known.last_own == last_own || (last_own == 0 && known.last_own < floor),
     };
-    if rivals.iter().any(|known| is_same(known) && known.disputes(&dispute.head)) {
+    let earlier: Vec<Rival> = rivals
+        .iter()
+        .copied()
+        .filter(|known| *known != rival && is_same(known) && known.disputes(&dispute.head))
+        .collect();
+    for known in earlier {
+        if matches!(finish(archive, known).await?, Found::Witnessed) {
+            return Ok(rivals);
+        }
+    }
+    // The second name only disputes more cuts. Another `seen` would change which take-overs end the dispute.
+    let choices = if last_own == 0 { vec![rival] } else { vec![rival, Rival { last_own: 0, seen }] };
+    let mut flaws = Vec::new();
+    for choice in choices {
+        let name = choice.pin_name();
+        match finish(archive, choice).await? {
+            Found::Spoiled(why) => {
+                flaws.push(format!("pin {name} keeps no cut ({why})"));
+                continue;
+            }
+            Found::Nothing => {
+                let last = if last_own == 0 { dispute.head.number.max(floor) } else { last_own };
+                let cut = last_complete(archive, last, floor).await?;
+                archive.pin(&pb::Pin { name, cut, lasts_ms: 0, hash: None }).await?;
+            }
+            Found::Witnessed => {}
+        }
+        if !rivals.contains(&choice) {
+            rivals.push(choice);
+        }
         return Ok(rivals);
     }
-    let cut =
-        last_complete(archive, if last_own == 0 { dispute.head.number.max(floor) } else { last_own }, floor).await?;
-    archive.pin(&pb::Pin { name: rival.pin_name(), cut, lasts_ms: 0, hash: None }).await?;
-    rivals.push(rival);
-    Ok(rivals)
+    let flaws = flaws.join(", and ");
+    Err(ArchiveError::Conflict(format!("{flaws}. After `seawall backup unpin`, this cluster writes the pin again")))
+}
+
+/// An earlier attempt may have failed between the pin and its witness, or have lost the race with an expiry.
+async fn finish(archive: &Archive, rival: Rival) -> Result<Found, ArchiveError> {
+    match Box::pin(archive.finish_pin(&rival.pin_name())).await {
+        Ok(true) => Ok(Found::Witnessed),
+        Ok(false) => Ok(Found::Nothing),
+        Err(error) if error.is_damage() || matches!(error, ArchiveError::NotInBackup(_)) => Ok(Found::Spoiled(error)),
+        Err(error) => Err(error),
+    }
 }
 
 /// 0 if the window has none, or if the authors do not show where the clusters have parted.
