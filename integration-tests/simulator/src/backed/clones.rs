@@ -65,7 +65,7 @@ impl Simulation {
     fn await_dispute(&mut self, original: usize) -> Result<(), String> {
         self.wait_for(Law::CutsResume, |all| {
             let run = all.backed(original);
-            let verdict = run.laws.note_cuts_of_clone();
+            let verdict = run.laws.note_cuts_of_clone(run.world.now);
             run.check(verdict);
             run.objects_of_rivals().is_empty().then(|| "a halted cluster does not dispute the other's cuts".to_owned())
         })?;

@@ -42,6 +42,10 @@ pub(in crate::backed) struct Cuts {
     pub(in crate::backed) is_shared: bool,
     /// The cuts that it has written.
     pub(super) of_clone: BTreeSet<u64>,
+    /// For each of those, the earliest and the latest time at which it may have been written.
+    clone_wrote: BTreeMap<u64, (Millis, Millis)>,
+    /// When `written` last had all cuts of the store.
+    noted_at: Millis,
     /// The rivals whose pins this cluster has written.
     pub(super) disputes: Vec<Rival>,
     /// The cuts that may have been taken while the cluster was a mirror.
@@ -137,13 +141,26 @@ impl Cuts {
         cut < self.first_of_window() && !self.pins.values().any(|pinned| *pinned == cut)
     }
 
-    /// The latest time at which the newest complete cut may have been written. One of a clone came before the cluster's next own.
-    fn completed_by(&self, now: Millis) -> Option<Millis> {
+    /// The earliest and the latest time at which a cut may have been written.
+    fn written_between(&self, number: u64) -> Option<(Millis, Millis)> {
+        self.clone_wrote.get(&number).copied().or_else(|| self.get(number).map(|(_, at)| (*at, *at)))
+    }
+
+    /// The most time that can lie between this cut and the newest one that either cluster has called complete.
+    fn age_of(&self, cut: u64) -> Millis {
+        // A cut is taken after the one before it was written, unless it was queued.
+        let unqueued = (1..=cut).rfind(|number| self.get(*number).is_none_or(|(it, _)| !it.head().was_queued));
+        let taken_after = unqueued.and_then(|number| self.written_between(number - 1)).map_or(0, |(from, _)| from);
         let by_clone = self.of_clone.iter().filter_map(|number| Some(self.get(*number)?.0.head().complete));
-        let number =
-            by_clone.chain(self.complete.last().copied()).max().filter(|number| self.get(*number).is_some())?;
-        let own = (number..=self.written.len() as u64).find(|later| !self.of_clone.contains(later));
-        Some(own.and_then(|own| self.get(own)).map_or(now, |(_, at)| *at))
+        let newest = by_clone.chain(self.complete.last().copied()).max();
+        newest.and_then(|number| self.written_between(number)).map_or(0, |(_, until)| until.saturating_sub(taken_after))
+    }
+
+    fn note_cut_of_clone(&mut self, state: State, now: Millis) {
+        let number = state.head().number;
+        self.of_clone.insert(number);
+        self.clone_wrote.insert(number, (self.noted_at, now));
+        self.written.push((state, 0));
     }
 
     /// The cut of a moment, with the batches of the partitions for which it is complete.
@@ -206,19 +223,15 @@ impl BackupLaws {
         self.is_copy && self.cuts.is_shared
     }
 
-    fn note_cut_of_clone(&mut self, state: State) {
-        self.cuts.of_clone.insert(state.head().number);
-        self.cuts.written.push((state, 0));
-        self.note_mirror();
-    }
-
     /// Notes the clone's cuts before they can expire. The cluster's own were noted when the store took them.
-    pub(in crate::backed) fn note_cuts_of_clone(&mut self) -> Result<(), String> {
+    pub(in crate::backed) fn note_cuts_of_clone(&mut self, now: Millis) -> Result<(), String> {
         let archive = self.cuts.archive.clone().filter(|_| self.cuts.is_shared && !self.is_copy);
         let Some(archive) = archive else { return Ok(()) };
         while let Some(state) = self.cuts.next(&archive).map_err(|error| self.cuts.broken("a clone's cut", &error))? {
-            self.note_cut_of_clone(state);
+            self.cuts.note_cut_of_clone(state, now);
+            self.note_mirror();
         }
+        self.cuts.noted_at = now;
         Ok(())
     }
 
@@ -232,8 +245,10 @@ impl BackupLaws {
             if !self.cuts.is_shared || block_on(archive.read_cut(state.head().number + 1)).is_err() {
                 break state;
             }
-            self.note_cut_of_clone(state);
+            self.cuts.note_cut_of_clone(state, world.now);
+            self.note_mirror();
         };
+        self.cuts.noted_at = world.now;
         self.judge_freshness(&state)?;
         self.judge_copier(&state)?;
         self.judge_settings(&state)?;
@@ -440,16 +455,12 @@ impl BackupLaws {
     /// After an expiry: the window is long enough, and its first cut, the pinned ones and that of a restore can be read.
     pub(in crate::backed) fn judge_window(&mut self, world: &World, keep_ms: Millis) -> Result<(), String> {
         let (Some(archive), Some(_)) = (self.cuts.archive.clone(), self.cuts.newest()) else { return Ok(()) };
-        self.note_cuts_of_clone()?;
+        self.note_cuts_of_clone(world.now)?;
         let floor = self.cuts.floor(&archive)?;
         // A clone does not know when the newer cuts were written. The original judges the length of their common window.
         if floor > 1 && !self.is_clone() {
-            // A restore to the first moment of the window needs a cut from before it. A cut is taken after the one before it was
-            // written, and a clock may be a little fast.
-            let unqueued =
-                (1..=floor).rfind(|number| self.cuts.get(*number).is_none_or(|(it, _)| !it.head().was_queued));
-            let taken_after = unqueued.and_then(|number| self.cuts.get(number - 1)).map_or(0, |(_, at)| *at);
-            let age = self.cuts.completed_by(world.now).map_or(0, |at| at.saturating_sub(taken_after));
+            // A restore to the first moment of the window needs a cut from before it. A clock may be a little fast.
+            let age = self.cuts.age_of(floor);
             let what = || format!("a window of {keep_ms} ms begins with cut {floor}, which is at most {age} ms old");
             holds(Law::NothingNeededExpires, age >= keep_ms * 9 / 10, what)?;
         }
@@ -496,5 +507,26 @@ impl BackupLaws {
         holds(Law::CutsResume, chosen >= complete, || {
             format!("a restore takes cut {chosen}, and {complete} is complete")
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use archive::testing::Scribe;
+
+    #[test]
+    fn a_window_among_the_cuts_of_a_clone_is_measured_by_when_they_were_written() {
+        let (mut scribe, mut laws) = (Scribe::new(false), BackupLaws::default());
+        (laws.cuts.archive, laws.cuts.is_shared) = (Some(scribe.archive.clone()), true);
+        scribe.create_topic(1, "orders", 1);
+        for number in 1..=5 {
+            scribe.cut(true);
+            laws.note_cuts_of_clone(1_000 * number).unwrap();
+        }
+        laws.note_cuts_of_clone(60_000).unwrap();
+        let complete = scribe.state.head().complete;
+        // Cut 2 was written after the look at 1,000 ms, and cut 3 was taken after that.
+        assert_eq!(laws.cuts.age_of(3), 1_000 * complete - 1_000);
     }
 }
