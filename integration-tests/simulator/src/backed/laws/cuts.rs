@@ -164,7 +164,7 @@ impl Cuts {
     }
 
     /// The cut of a moment, with the batches of the partitions for which it is complete.
-    pub(super) fn restore(&self, archive: &Archive, moment: Moment) -> Result<(Chosen, Batches), String> {
+    fn restore(&self, archive: &Archive, moment: Moment) -> Result<(Chosen, Batches), String> {
         let name = format!("{moment:?}");
         let wanted = Wanted { moment, topics: Topics::All, groups: true, inexact: true };
         let chosen = block_on(archive.choose(&wanted)).map_err(|error| self.broken(&name, &error))?;
@@ -378,10 +378,14 @@ impl BackupLaws {
         if matches!(moment, Moment::Cut(number) if self.cuts.of_clone.contains(&number)) {
             return Ok(());
         }
+        // By such a pin, this cluster says that the cut has its own records.
+        let rival = if let Moment::Pin(name) = &moment { Rival::of_pin(name) } else { None };
+        let is_claimed = rival.is_some_and(|rival| rival.last_own > 0 && self.cuts.disputes.contains(&rival));
         let (chosen, found) = self.cuts.restore(&archive, moment)?;
         let number = chosen.state.head().number;
-        // The other cluster has written it, and this one has written no cut since.
-        if self.cuts.is_shared && self.cuts.get(number).is_none() {
+        // The other cluster has written it, so its records are not known.
+        let is_foreign = self.cuts.get(number).is_none() || (self.cuts.of_clone.contains(&number) && !is_claimed);
+        if self.cuts.is_shared && is_foreign {
             return Ok(());
         }
         let law = if number <= self.cuts.read_to { Law::NothingNeededExpires } else { Law::CutsRestoreTheirEnds };

@@ -38,19 +38,13 @@ impl BackupLaws {
     pub(in crate::backed) fn judge_pins_of_rivals(&mut self, world: &World, objects: &[String]) -> Result<(), String> {
         let Some(archive) = self.cuts.archive.clone().filter(|_| self.cuts.is_shared) else { return Ok(()) };
         let pins = block_on(archive.pins()).map_err(|error| self.cuts.broken("the pins", &error))?;
-        for pin in pins.into_iter().map(|pinned| pinned.pin) {
-            let Some(rival) = Rival::of_pin(&pin.name) else { continue };
+        for pin in pins.into_iter().map(|pinned| pinned.pin).filter(|pin| Rival::of_pin(&pin.name).is_some()) {
             // A pin that has lost the race with an expiry was refused, and has no witness.
             let has_witness = objects.iter().any(|it| it.contains("/witnesses/") && it.ends_with(&pin.name));
             if !has_witness && pin.cut < self.cuts.first_of_window() {
                 continue;
             }
-            let is_claimed = rival.last_own > 0 && self.cuts.disputes.contains(&rival);
-            if is_claimed || !self.cuts.of_clone.contains(&pin.cut) {
-                self.read(world, Moment::Pin(pin.name))?;
-            } else {
-                self.cuts.restore(&archive, Moment::Pin(pin.name))?;
-            }
+            self.read(world, Moment::Pin(pin.name))?;
             self.tally.sometimes(Sometimes::RivalsCutRead);
         }
         Ok(())
