@@ -446,6 +446,7 @@ pub enum FollowerEvent {
 
 /// Events from the stream to a leader, for the shard that opened it.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "most events are pushes, and a box would cost an allocation for each")]
 pub enum LeaderEvent {
     Up(Arc<LeaderStream>),
     /// The leader says something about a subscription.
