@@ -214,7 +214,7 @@ impl Producers {
         let surplus = batches.len().saturating_sub(PRODUCERS_MAX * PRODUCER_BATCHES);
         if surplus > 0 {
             // An open transaction is inherited only together with a batch, however old that is.
-            batches.sort_by_cached_key(|batch| (self.transactions.is_open(batch.sequence.producer), batch.base));
+            batches.sort_by_cached_key(|batch| (self.transactions.may_be_open(batch.sequence.producer), batch.base));
             batches.drain(..surplus);
         }
         batches.sort_unstable_by_key(|batch| batch.base);

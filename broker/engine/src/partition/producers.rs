@@ -321,7 +321,7 @@ fn known_at_start(log: &Log) -> Result<Producers, LogError> {
     let mut transactions = if log.provenance().rewinds == 0 { transactions_in(rest) } else { Vec::new() };
     // Compaction passes only transactions that have ended, and may have removed their markers since.
     transactions.retain(|known| known.open.is_none() || log.forgotten() <= below);
-    Ok(Producers::of_deleted(batches_in(rows, rest), start).with_transactions(transactions, start))
+    Ok(Producers::at_start(&batches_in(rows, rest).collect::<Vec<_>>(), &transactions, start))
 }
 
 /// What a log must have before some batches are appended.
@@ -641,7 +641,7 @@ mod tests {
     fn a_snapshot_or_copy_of_an_earlier_inheritance_opens_no_transaction() {
         let mut log = torn(false);
         log.reset(9).expect("a sound disk");
-        let earlier = encode(at(0), 9, None, &Producers::of_deleted([row()], 9).with_transactions([open_at_row()], 9));
+        let earlier = encode(at(0), 9, None, &Producers::at_start(&[row()], &[open_at_row()], 9));
         log.store_producer_snapshot(&earlier).expect("there is room");
         log.store_snapshot_page(&copy_name(0), &earlier).expect("there is room");
         assert!(!recover(&mut log, at(0)).expect("a sound disk").transactions().are_open());

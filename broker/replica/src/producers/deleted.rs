@@ -8,6 +8,7 @@
 use super::transactions::{StoredMarker, TransactionStep};
 use super::{Producers, StoredBatch};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// What the batches below a log start say about a transactional producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +19,21 @@ pub struct TransactionalProducer {
     /// First offset of its open transaction.
     pub open: Option<u64>,
     pub last: Option<StoredMarker>,
+}
+
+impl TransactionalProducer {
+    /// `last_deleted` is where the producer's last remembered batch below `start` begins. An open transaction counts only together with
+    /// one of its batches, which tells when it has no records left. If none below `start` is remembered, it has more batches after that
+    /// than can be uncommitted.
+    fn part_below(self, start: u64, last_deleted: Option<u64>) -> Option<Self> {
+        if self.last.is_some_and(|last| last.end > start) {
+            return None;
+        }
+        if self.open.is_none_or(|first| Some(first) <= last_deleted) {
+            return Some(self);
+        }
+        self.last.map(|last| Self { epoch: last.marker.epoch, open: None, ..self })
+    }
 }
 
 impl Producers {
@@ -33,17 +49,25 @@ impl Producers {
             open: known.open,
             last: known.last,
         });
-        all.filter_map(|known| self.part_below(known, start)).collect()
+        let last_deleted = |producer: i64| {
+            self.known.get(&producer)?.batches.iter().rfind(|batch| batch.end <= start).map(|batch| batch.base)
+        };
+        all.filter_map(|known| known.part_below(start, last_deleted(known.producer))).collect()
     }
 
-    /// Adds what lies below `start` of these to the state from [`Self::of_deleted`].
-    pub fn with_transactions(mut self, all: impl IntoIterator<Item = TransactionalProducer>, start: u64) -> Self {
-        for known in all {
-            if let Some(known) = self.part_below(known, start) {
-                self.transactions.inherit(known);
+    /// The state at the start of a log, from what lies below it of these batches and transactions.
+    pub fn at_start(batches: &[StoredBatch], transactions: &[TransactionalProducer], start: u64) -> Self {
+        let deleted = || batches.iter().copied().filter(|batch| batch.end <= start);
+        let last_deleted: BTreeMap<_, _> = deleted().map(|batch| (batch.sequence.producer, batch.base)).collect();
+        let mut producers = Self::default();
+        // The transactions come first, because they keep their producers from being evicted.
+        for known in transactions {
+            if let Some(known) = known.part_below(start, last_deleted.get(&known.producer).copied()) {
+                producers.transactions.inherit(known);
             }
         }
-        self
+        deleted().for_each(|batch| producers.found(batch));
+        producers
     }
 
     /// Adds the step of a batch that is found in a log that begins at `start`. Call it before [`Self::found`].
@@ -64,26 +88,12 @@ impl Producers {
         self.transactions.open_of(producer).is_some_and(|(first, _)| first < start)
             && self.end_of(producer).is_some_and(|end| end <= start)
     }
-
-    /// An open transaction counts only together with one of its batches, which tells when it has no records left. If none below `start`
-    /// is remembered, it has more batches after that than can be uncommitted.
-    fn part_below(&self, known: TransactionalProducer, start: u64) -> Option<TransactionalProducer> {
-        if known.last.is_some_and(|last| last.end > start) {
-            return None;
-        }
-        let Some(first) = known.open else { return Some(known) };
-        let is_deleted = |batch: &StoredBatch| first <= batch.base && batch.end <= start;
-        if self.known.get(&known.producer).is_some_and(|producer| producer.batches.iter().any(is_deleted)) {
-            return Some(known);
-        }
-        known.last.map(|last| TransactionalProducer { epoch: last.marker.epoch, open: None, ..known })
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::{PRODUCER_BATCHES, PRODUCERS_MAX};
+    use crate::limits::{PRODUCER_BATCHES, PRODUCERS_MAX, PRODUCERS_SLACK};
     use crate::producers::transactions::Marker;
     use crate::producers::{Sequence, Verdict};
     use protocol::error::ErrorCode;
@@ -111,7 +121,7 @@ mod tests {
     }
 
     fn copy(of: &Producers, start: u64) -> Producers {
-        Producers::of_deleted(of.batches_below(start), start).with_transactions(of.transactions_below(start, 0), start)
+        Producers::at_start(&of.batches_below(start), &of.transactions_below(start, 0), start)
     }
 
     #[test]
@@ -152,6 +162,21 @@ mod tests {
             end += 1;
         }
         assert_eq!(copy(&producers, end).transactions.first_open(), Some(2));
+        // Another leader may lack a marker that is not committed.
+        producers.transactions.appended(TransactionStep::End(ABORT), end, end + 1);
+        assert_eq!(copy(&producers, end).transactions.first_open(), Some(2));
+    }
+
+    #[test]
+    fn an_open_transaction_is_inherited_from_a_list_with_more_producers_than_are_remembered() {
+        let (producers, end) = (log(4, 4), (PRODUCERS_MAX + 3 * PRODUCERS_SLACK) as u64);
+        let mut batches = producers.batches();
+        let sequence = batches[0].sequence;
+        for base in 8..end {
+            batches.push(StoredBatch { sequence: Sequence { producer: base as i64, ..sequence }, base, end: base + 1 });
+        }
+        let copied = Producers::at_start(&batches, &producers.transactions_below(end, 0), end);
+        assert_eq!((copied.end_of(8), copied.end_of(7), copied.transactions.first_open()), (None, Some(4), Some(2)));
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl Producers {
         let evicted_refusal = next_after(PRODUCERS_SLACK, refused.map(|(id, known)| (known.heard_ms, *id)));
         self.known.retain(|id, known| {
             let stays = known.end().map_or(Some((known.heard_ms, *id)) > evicted_refusal, |end| end > evicted_end);
-            stays || self.transactions.is_open(*id)
+            stays || self.transactions.may_be_open(*id)
         });
     }
 
@@ -101,7 +101,7 @@ impl Producers {
             known.heard_ms = known.heard_ms.min(now);
             let may_retry = now - known.heard_ms < PRODUCER_RETRY_MS;
             let stays = surplus_end == 0 || may_retry || known.end().is_none_or(|end| end > surplus_end);
-            (stays && !known.is_forgotten(now)) || self.transactions.is_open(*id)
+            (stays && !known.is_forgotten(now)) || self.transactions.may_be_open(*id)
         });
         if self.known.len() < before {
             self.find_unpaced();

@@ -462,6 +462,12 @@ impl Transactions {
         self.known.get(&producer).is_some_and(|known| known.open.is_some())
     }
 
+    /// Whether it has one open, or would have after a truncation of what is not committed.
+    pub(crate) fn may_be_open(&self, producer: i64) -> bool {
+        let is_uncommitted = |last: StoredMarker| self.changes.front().is_some_and(|first| first.end <= last.end);
+        self.is_open(producer) || self.known.get(&producer).and_then(|known| known.last).is_some_and(is_uncommitted)
+    }
+
     /// The offset from which no transaction has a record or a marker. None while one is open, or its marker is not committed.
     pub(crate) fn plain_from(&self) -> Option<u64> {
         let markers = self.known.values().filter_map(|known| known.last);

@@ -126,7 +126,7 @@ impl Own {
     /// The log was reset, and continues one that has deleted this.
     pub(super) fn inherit(&mut self, deleted: Deleted) {
         let start = self.log.start;
-        self.producers = Producers::of_deleted(deleted.batches, start).with_transactions(deleted.transactions, start);
+        self.producers = Producers::at_start(&deleted.batches, &deleted.transactions, start);
         self.log.epochs = EpochTable::after(&deleted.epochs, start);
     }
 
