@@ -65,6 +65,8 @@ pub struct Log {
     epochs: EpochTable,
     /// See [`Log::expect_history`].
     next_history: Vec<EpochStart>,
+    /// The files of [`Log::stage_page`].
+    staged_pages: Vec<String>,
     start: u64,
     end: u64,
     durable_end: u64,

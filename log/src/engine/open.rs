@@ -45,7 +45,7 @@ impl Log {
         let scan = scan(&storage, dir, &config)?;
         announce(&scan.recovery)?;
         let Scan { dir_exists, has_former, state, recovery, frozen, active, epochs, .. } = scan;
-        let Scan { durable_end, names_unsynced, garbage, of_former, has_producer_snapshot, .. } = scan;
+        let Scan { durable_end, names_unsynced, garbage, of_former, has_producer_snapshot, staged_pages, .. } = scan;
         let closed = active.as_ref().is_none_or(|a| a.file.mark().closed);
         let mut log = Log {
             shared: Arc::new(SharedLogState::new(storage.clone(), dir, state.clone())),
@@ -62,6 +62,7 @@ impl Log {
             active,
             epochs,
             next_history: Vec::new(),
+            staged_pages,
             durable_end,
             marked: if closed { durable_end } else { 0 },
             generation: 0,
@@ -87,6 +88,7 @@ impl Log {
             loaded: LoadedIndexes::default(),
         };
         log.remove_garbage(names_unsynced, &garbage, &of_former)?;
+        log.settle_staged_pages()?;
         log.sync_recovered(&recovery, names_unsynced)?;
         Ok((log, recovery))
     }

@@ -20,6 +20,15 @@ use crate::storage::{Shortage, if_exists, read_up_to};
 /// The file name is part of the stored format. Releases that do not know the file ignore it.
 pub(super) const SNAPSHOT_FILE: &str = "note";
 
+/// Stands between the name of a staged page and the number of the reset that it waits for.
+const STAGED: &str = ".reset-";
+
+/// If this file is a staged page: the file that it is to replace, and the number of its reset.
+pub(super) fn staged_for(file: &str) -> Option<(&str, u64)> {
+    let (replaced, reset) = file.rsplit_once(STAGED).filter(|_| file.starts_with(SNAPSHOT_FILE))?;
+    Some((replaced, reset.parse().ok()?))
+}
+
 pub(crate) fn page_path(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("{SNAPSHOT_FILE}.{name}"))
 }
@@ -78,6 +87,10 @@ impl Log {
         self.shared.check()?;
         let file = StateFile::new(self.storage.clone(), self.page(name));
         let result = self.make_dir().and_then(|()| file.store(page));
+        if matches!(result, Err(LogError::DiskFull { .. })) {
+            // Half a page would take the last room from logs that need less.
+            self.remove_snapshot_page(&format!("{name}.tmp"))?;
+        }
         self.shared.guard(result)
     }
 
@@ -86,10 +99,38 @@ impl Log {
         StateFile::new(self.storage.clone(), self.page(name)).read()
     }
 
-    /// Durably removes what [`Log::store_durable_page`] has stored, if anything. The log's directory must exist.
-    pub fn remove_durable_page(&self, name: &str) -> Result<(), LogError> {
+    /// Stores what replaces a durable page at the next reset. Whenever the process or the power fails, the old log has the old page and
+    /// the new log the new one. If that reset is given up, call [`Log::unstage_page`].
+    pub fn stage_page(&mut self, name: &str, page: &[u8]) -> Result<(), LogError> {
+        let staged = format!("{name}{STAGED}{}", self.reset_count + 1);
+        self.store_durable_page(&staged, page)?;
+        self.staged_pages = vec![format!("{SNAPSHOT_FILE}.{staged}")];
+        Ok(())
+    }
+
+    /// Durably removes what [`Log::stage_page`] has stored, if it is still waiting.
+    pub fn unstage_page(&mut self) -> Result<(), LogError> {
         self.shared.check()?;
-        self.shared.guard(StateFile::new(self.storage.clone(), self.page(name)).delete())
+        let result = self.settle_staged_pages();
+        self.shared.guard_steps(result)
+    }
+
+    /// Puts a staged page in its place if its reset has happened, and removes it otherwise.
+    pub(super) fn settle_staged_pages(&mut self) -> Result<(), LogError> {
+        let files = std::mem::take(&mut self.staged_pages);
+        let sync = || self.storage.sync_dir(&self.dir).map_err(LogError::io("sync of directory", &self.dir));
+        for file in &files {
+            let path = self.dir.join(file);
+            if let Some((replaced, _)) = staged_for(file).filter(|(_, reset)| *reset == self.reset_count) {
+                // An earlier process may have stored the reset without syncing it.
+                sync()?;
+                self.storage.rename(&path, &self.dir.join(replaced)).map_err(LogError::room("rename", &path, 0))?;
+            } else {
+                remove_file(&*self.storage, &path)?;
+            }
+            sync()?;
+        }
+        Ok(())
     }
 
     /// Removes a page of the snapshot, if there is one of that name. It may come back after a power failure.

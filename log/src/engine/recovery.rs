@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::config::{LogConfig, Verify};
-use super::producer_snapshot::SNAPSHOT_FILE;
+use super::producer_snapshot::{SNAPSHOT_FILE, staged_for};
 use super::segments::{Active, Frozen, OldBytes};
 use super::shared::{DirState, load_state, state_path, store_state};
 use super::truncate::{FORMER, truncate_files};
@@ -90,6 +90,7 @@ pub(super) struct Scan<'a> {
     /// The former log has segments, see [`super::Log::former`].
     pub(super) has_former: bool,
     pub(super) has_producer_snapshot: bool,
+    pub(super) staged_pages: Vec<String>,
     /// The reset count of the former log.
     former_resets: Option<u64>,
     /// Segments that belong to the former log, but that a crash has left in the main directory.
@@ -143,6 +144,7 @@ fn scan_once<'a>(storage: &'a Arc<dyn Storage>, dir: &'a Path, config: &'a LogCo
     };
     let is_there = entries.iter().flatten().any(|entry| entry.name == FORMER);
     let (has_former, former_resets) = if is_there { look_at_former(storage, dir)? } else { (false, None) };
+    let names: Vec<String> = entries.iter().flatten().map(|e| e.name.clone()).collect();
     let mut scan = Scan {
         storage,
         dir,
@@ -150,6 +152,7 @@ fn scan_once<'a>(storage: &'a Arc<dyn Storage>, dir: &'a Path, config: &'a LogCo
         dir_exists: entries.is_some(),
         has_former,
         has_producer_snapshot: entries.iter().flatten().any(|entry| entry.name == SNAPSHOT_FILE),
+        staged_pages: names.iter().filter(|name| staged_for(name).is_some()).cloned().collect(),
         former_resets,
         of_former: Vec::new(),
         state: state.unwrap_or_else(DirState::new),
@@ -162,7 +165,6 @@ fn scan_once<'a>(storage: &'a Arc<dyn Storage>, dir: &'a Path, config: &'a LogCo
         garbage: Vec::new(),
         met_bad_bytes: false,
     };
-    let names: Vec<String> = entries.iter().flatten().map(|e| e.name.clone()).collect();
     let bases = scan.sort_names(&names)?;
     let segments = scan.load(&bases)?;
     scan.join(segments)?;

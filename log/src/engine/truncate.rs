@@ -183,7 +183,7 @@ impl Log {
         self.generation = locked.generation + 1;
         self.reset_count += 1;
         let released = shared.begin_generation(&mut locked);
-        let result = released.and_then(|()| self.remove_all(start, keep));
+        let result = released.and_then(|()| self.remove_all(start, keep)).and_then(|()| self.settle_staged_pages());
         shared.guard_steps(result)
     }
 

@@ -297,3 +297,38 @@ fn a_poisoned_log_refuses_everything() {
     disk.crash(&mut || true);
     assert_eq!(open(&disk, tiny()).0.end_offset(), 0, "what the failed sync forgot is gone, and was never promised");
 }
+
+#[test]
+fn a_staged_page_replaces_the_old_one_exactly_if_its_reset_has_happened() {
+    for survives in [0b00, 0b01, 0b10, 0b11] {
+        for calls in 0.. {
+            let disk = MemStorage::new();
+            let open = || try_open(&disk, LogConfig::default()).expect("a sound disk").0;
+            let mut log = open();
+            log.reset(5).and_then(|()| log.store_durable_page("page", b"old")).expect("there is room");
+            let made = AtomicU64::new(0);
+            disk.set_hook(Some(Box::new(move |_: &Call<'_>| {
+                let is_over = made.fetch_add(1, Ordering::Relaxed) >= calls;
+                is_over.then(|| Fault::Fail(io::Error::other("the power is gone")))
+            })));
+            let result = log.stage_page("page", b"new").and_then(|()| log.reset(9));
+            drop(log);
+            disk.set_hook(None);
+            let mut turn = 0_u32;
+            disk.crash(&mut || {
+                turn += 1;
+                (survives >> (turn % 2)) & 1 == 1
+            });
+            let mut log = open();
+            let expected = Some(if log.start_offset() == 9 { b"new".to_vec() } else { b"old".to_vec() });
+            assert_eq!(log.load_durable_page("page").expect("whole"), expected, "after {calls} calls");
+            log.reset(20).expect("there is room");
+            drop(log);
+            assert_eq!(open().load_durable_page("page").expect("whole"), expected, "a later reset keeps it");
+            if result.is_ok() {
+                assert_eq!(expected, Some(b"new".to_vec()));
+                break;
+            }
+        }
+    }
+}

@@ -109,7 +109,7 @@ impl Partition {
     ) -> Result<Option<Input>, Fatal> {
         match self.save_inherited(start) {
             Ok(()) => self.truncate(start, what, keep_aside, out),
-            Err(LogError::DiskFull { .. }) => Ok(Some(Input::TruncationFailed)),
+            Err(error) if error.shortage().is_some() && !self.log.is_poisoned() => Ok(Some(Input::TruncationFailed)),
             Err(error) => Err(self.failed("save of producers", &error)),
         }
     }

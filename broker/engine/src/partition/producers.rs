@@ -288,7 +288,7 @@ fn known_before(
 /// The version of the transactions that follow the checksums in the page of deleted batches, if there are any.
 const DELETED_TRANSACTIONS_VERSION: u32 = 1;
 
-fn encode_deleted(below: u64, batches: &[StoredBatch], transactions: &[TransactionalProducer]) -> Vec<u8> {
+pub(super) fn encode_deleted(below: u64, batches: &[StoredBatch], transactions: &[TransactionalProducer]) -> Vec<u8> {
     let head = (below, batches.iter().map(row).collect::<Vec<_>>(), checksums(batches));
     let page = match transactions {
         [] => postcard::to_vec(&head),
@@ -423,41 +423,39 @@ impl Partition {
         Ok(())
     }
 
-    /// Makes the remembered batches and transactions below an offset durable, before the log starts there.
+    /// Makes the remembered batches and transactions below an offset durable, before the log starts there. On a full disk this
+    /// uses the reserve. If that is not enough, it fails and the records have to stay.
     pub(super) fn save_deleted(&mut self, below: u64) -> Result<(), LogError> {
         let batches = self.replica.producers().batches_below(below);
         let transactions = self.replica.deleted_transactions(below);
         match (batches.as_slice(), transactions.as_slice()) {
             ([], []) if self.log.has_producer_snapshot() => self.log.remove_snapshot_page(DELETED_PAGE),
             ([], []) => Ok(()),
-            _ => self.store_deleted(&encode_deleted(below, &batches, &transactions)),
+            _ => {
+                self.ensure_page_is_read()?;
+                self.log.store_durable_page(DELETED_PAGE, &encode_deleted(below, &batches, &transactions))
+            }
         }
     }
 
-    /// The same for those that the leader or a mirror's owner has sent, before the log is reset.
+    /// The same for those that the leader or a mirror's owner has sent. They replace the log's own when it is reset.
     pub(super) fn save_inherited(&mut self, start: u64) -> Result<(), LogError> {
         let (batches, transactions) = (self.replica.inherited(), self.replica.inherited_transactions());
-        if batches.is_empty() && transactions.is_empty() {
-            // The page may be of another history, and would count for any log start up to its own.
-            let is_outdated = self.log.has_producer_snapshot() && !self.replica.keeps_history();
-            return if is_outdated { self.log.remove_durable_page(DELETED_PAGE) } else { Ok(()) };
+        // Even nothing has to replace a page of another history, which would count for any log start up to its own.
+        if batches.is_empty()
+            && transactions.is_empty()
+            && (self.replica.keeps_history() || self.log.load_snapshot_page(DELETED_PAGE)?.is_none())
+        {
+            return Ok(());
         }
         let page = encode_deleted(start, batches, transactions);
-        self.store_deleted(&page)
+        self.ensure_page_is_read()?;
+        self.log.stage_page(DELETED_PAGE, &page)
     }
 
-    /// On a full disk this uses the reserve. If that is not enough, it fails and the records have to stay.
-    fn store_deleted(&mut self, page: &[u8]) -> Result<(), LogError> {
-        // An empty snapshot looks torn, so that a start reads the page.
-        if !self.log.has_producer_snapshot() {
-            self.log.store_producer_snapshot(&[])?;
-        }
-        let stored = self.log.store_durable_page(DELETED_PAGE, page);
-        if matches!(stored, Err(LogError::DiskFull { .. })) {
-            // Half a page would take the last room from logs that need less.
-            self.log.remove_snapshot_page(&format!("{DELETED_PAGE}.tmp"))?;
-        }
-        stored
+    /// An empty snapshot looks torn, so that a start reads the page of deleted batches.
+    fn ensure_page_is_read(&mut self) -> Result<(), LogError> {
+        if self.log.has_producer_snapshot() { Ok(()) } else { self.log.store_producer_snapshot(&[]) }
     }
 
     fn store_snapshot(&mut self) -> Result<(), LogError> {

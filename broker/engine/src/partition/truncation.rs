@@ -87,7 +87,11 @@ impl Partition {
     /// None: a part of the tail is still to be copied.
     pub(super) fn truncate_some(&mut self, truncating: &mut Truncating) -> Result<Option<Input>, LogError> {
         let (before, is_tail) = (self.log.end_offset(), matches!(truncating.what, Truncation::Tail));
-        match self.copy_and_cut(truncating) {
+        let progress = self.copy_and_cut(truncating);
+        if progress.is_err() && !self.log.is_poisoned() {
+            self.log.unstage_page()?;
+        }
+        match progress {
             Ok(true) => {}
             Ok(false) => return Ok(None),
             // A poisoned log was truncated halfway and cannot be used any more, so its error is fatal.

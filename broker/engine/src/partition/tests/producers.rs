@@ -1,7 +1,7 @@
 //! Idempotent producers over real logs: restarts, deleted records, full disks, and records dated by the leader.
 
 use super::super::foreign::{ForeignAppend, with_real_times};
-use super::super::producers::recover;
+use super::super::producers::{DELETED_PAGE, recover};
 use super::foreign::{SOURCE_EPOCH, in_transaction, marker, numbered, plain, stamped};
 use super::*;
 use broker_replica::input::Inheritance;
@@ -73,7 +73,7 @@ impl Trio {
 
     fn leave_no_room_for_deleted_batches(&self, id: u32) {
         self.nodes[&BrokerId(id)].storage.set_hook(Some(Box::new(|call: &Call<'_>| {
-            let is_page = call.op == Op::Create && call.path.ends_with("note.deleted.tmp");
+            let is_page = call.op == Op::Create && call.path.to_string_lossy().contains("note.deleted.");
             is_page.then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()))
         })));
     }
@@ -577,6 +577,26 @@ fn batches_stay_until_their_producers_are_durable_and_a_log_that_has_lost_those_
             assert_eq!(matches!(recover(&mut p.log, AT), Err(LogError::Damaged(_))), is_damaged);
         });
     }
+}
+
+#[test]
+fn a_log_keeps_its_own_deleted_batches_if_there_is_no_room_to_reset_it() {
+    let mut trio = Trio::mirror();
+    trio.rewind_to(RewindTo::Empty(40));
+    trio.inherit_batch(&numbered(7, 0));
+    let page = |trio: &mut Trio| trio.with(1, |p, _, _| p.log.load_durable_page(DELETED_PAGE)).expect("a sound disk");
+    let before = page(&mut trio).expect("it has inherited");
+    let disk = trio.nodes[&BrokerId(1)].storage.clone();
+    disk.set_hook(Some(Box::new(|call: &Call<'_>| {
+        let is_state = call.op == Op::Create && call.path.ends_with("state.tmp");
+        is_state.then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()))
+    })));
+    trio.inherit_batch(&numbered(8, 0));
+    assert_eq!(trio.last_outcome(), Some(Err(ErrorCode::DiskFull)));
+    disk.set_hook(None);
+    assert_eq!(page(&mut trio).as_ref(), Some(&before));
+    trio.with(1, |p, _, _| p.log.reset(40)).expect("there is room");
+    assert_eq!(page(&mut trio), Some(before), "another reset does not take the page that was given up");
 }
 
 #[test]

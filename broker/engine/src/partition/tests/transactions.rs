@@ -2,7 +2,7 @@
 //! knows what the batches in its log say.
 
 use super::super::markers::{batch_of, step_of};
-use super::super::producers::{DELETED_PAGE, recover};
+use super::super::producers::{DELETED_PAGE, encode_deleted, recover};
 use super::super::set_aside::{acknowledged, dismiss};
 use super::super::unknown_outcomes::UnknownOutcome;
 use super::foreign::numbered;
@@ -355,7 +355,7 @@ fn an_empty_replica_drops_what_it_has_inherited_from_a_history_that_was_given_up
         assert_eq!(trio.have_open_transactions(), [false; 3]);
         for id in [2, 3] {
             let page = trio.with(id, |p, _, _| p.log.load_durable_page(DELETED_PAGE)).expect("a sound disk");
-            assert!(page.is_none(), "broker {id}");
+            assert_eq!(page, Some(encode_deleted(0, &[], &[])), "broker {id}");
         }
     }
 }
