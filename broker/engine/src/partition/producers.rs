@@ -148,7 +148,7 @@ impl ProducerSnapshot {
         }
         let inherited = known_at_start(log)?;
         let differs = self.producers.transactions().producers().ne(inherited.transactions().producers());
-        Ok(differs || self.producers.is_behind(&inherited))
+        Ok(differs || self.producers.batches() != inherited.batches())
     }
 }
 
@@ -643,6 +643,15 @@ mod tests {
         log.store_producer_snapshot(&earlier).expect("there is room");
         log.store_snapshot_page(&copy_name(0), &earlier).expect("there is room");
         assert!(!recover(&mut log, at(0)).expect("a sound disk").transactions().are_open());
+    }
+
+    #[test]
+    fn a_snapshot_of_an_earlier_inheritance_brings_back_no_batch() {
+        let mut log = torn(false);
+        log.reset(9).expect("a sound disk");
+        let earlier = encode(at(0), 9, None, &Producers::of_deleted([row()], 9));
+        log.store_producer_snapshot(&earlier).expect("there is room");
+        assert_eq!(recover(&mut log, at(0)).expect("a sound disk").count(), 0);
     }
 
     #[test]

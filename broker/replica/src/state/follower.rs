@@ -117,13 +117,14 @@ impl Following {
 
     /// The last epoch that an empty log has inherited, if the leader may lack its records. Any leader would continue such a log, which
     /// would then keep the producers and transactions of another history. That goes for members too, since an election that is only
-    /// marked as unclean keeps the ELR.
+    /// marked as unclean keeps the ELR. Epoch 0 stands in if the log has inherited batches without their epochs, as a mirror does.
     fn doubtful_past(&self, own: &Own) -> Option<LeaderEpoch> {
-        if self.shares_past || own.log.last_epoch().is_some() || own.foreign.has_foreign_epochs() {
+        if self.shares_past || own.log.last_epoch().is_some() {
             return None;
         }
-        let last = LeaderEpoch(own.log.epochs.history_below(own.log.start).last()?.epoch);
-        (self.view.predates_unclean(last) || self.view.may_lack(last)).then_some(last)
+        let last = last_inherited(own).or_else(|| (!own.producers.batches().is_empty()).then_some(LeaderEpoch(0)))?;
+        // A foreign epoch does not tell when it was copied, so it lies before any unclean election.
+        (Some(last) < self.view.unclean.epoch || self.view.may_lack(last)).then_some(last)
     }
 
     fn next_subscription(&mut self, own: &mut Own) -> FollowerLog {
@@ -232,6 +233,7 @@ impl Following {
                 if self.phase == Phase::Copying(subscription) && own.has_to_inherit(&self.inherited.batches) {
                     self.send(ToLeader::Unsubscribe(subscription), effects);
                     (self.phase, self.inherited.epochs) = (Phase::Truncating, Vec::new());
+                    self.shares_past = true;
                     own.reset_in_place(effects);
                     return Some(LogOp::Truncate { reset: true, forgotten: own.log.forgotten });
                 }
@@ -306,7 +308,7 @@ impl Following {
     fn begin_at(&mut self, log_start: u64, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
         if let Some(past) = self.doubtful_past(own) {
             let theirs = EpochTable::after(&self.inherited.epochs, log_start).end_in_history(past.0, log_start);
-            if covers_past(theirs, past, own) {
+            if covers_past(theirs, own) {
                 self.shares_past = true;
                 self.subscribe(own, effects);
                 return None;
@@ -319,8 +321,8 @@ impl Following {
 
     /// Removes what the leader lacks. `theirs` is the end of the last record that both logs may share.
     fn diverged(&mut self, theirs: EpochEnd, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
-        if let Some(past) = self.doubtful_past(own) {
-            if !covers_past(theirs, past, own) {
+        if self.doubtful_past(own).is_some() {
+            if !covers_past(theirs, own) {
                 return self.truncate(0, true, own, now, effects);
             }
             self.shares_past = true;
@@ -439,7 +441,8 @@ impl Following {
         };
         let keep_aside = overruled || predates_unclean || self.may_be_overruled(own);
         // An empty mirror starts earlier if the first foreign batch reaches below its start.
-        let has_nothing_to_lose = own.foreign.has_foreign_epochs() && own.log.start == own.log.end;
+        let has_nothing_to_lose =
+            own.foreign.has_foreign_epochs() && own.log.start == own.log.end && self.doubtful_past(own).is_none();
         let starts_over = reset && keep_aside && !has_nothing_to_lose;
         if starts_over && self.is_member(own) {
             self.withdraw(own, now, effects);
@@ -585,9 +588,14 @@ impl Following {
     }
 }
 
-/// Whether the leader has had the last record below this log's start, whose epoch is `past`. `theirs` is where the leader ends that epoch.
-fn covers_past(theirs: EpochEnd, past: LeaderEpoch, own: &Own) -> bool {
-    theirs.epoch == Some(past.0) && theirs.end >= own.log.start
+/// The epoch of the last record below the log start, if it is known.
+fn last_inherited(own: &Own) -> Option<LeaderEpoch> {
+    own.log.epochs.history_below(own.log.start).last().map(|last| LeaderEpoch(last.epoch))
+}
+
+/// Whether the leader is known to have had that record. `theirs` is where the leader ends its epoch.
+fn covers_past(theirs: EpochEnd, own: &Own) -> bool {
+    last_inherited(own).is_some_and(|past| theirs.epoch == Some(past.0)) && theirs.end >= own.log.start
 }
 
 /// A leader whose log starts inside a batch sends that batch whole. If this log is empty and would begin in the middle

@@ -5,8 +5,8 @@ use super::harness::*;
 use crate::effect::{Effect, ToLeader};
 use crate::input::{BatchSpan, Deleted, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
 use crate::limits::{NO_ROOM_PAUSE_MS, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
-use crate::producers::Sequence;
 use crate::producers::transactions::TransactionStep;
+use crate::producers::{Producers, Sequence, StoredBatch};
 use crate::view::PartitionView;
 use crate::{Checkpoint, RecoveredLog};
 use log::{EpochStart, EpochTable};
@@ -278,6 +278,34 @@ fn an_empty_member_keeps_its_place_and_asks_only_once_if_the_leader_has_deleted_
         let effects = rig.step(Input::Answered { subscription, answer });
         assert_eq!(withdraws_and_resets(&effects), (false, resets));
         assert_eq!(subscribed(&effects).map(|again| again.log_end), Some(3));
+    }
+}
+
+#[test]
+fn an_empty_log_with_foreign_batches_remembers_only_those_that_the_leader_is_known_to_have_had() {
+    let sequence =
+        Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 5, is_append_time: false, checksum: 0 };
+    // The past is foreign, is the cluster's own, or has no epochs.
+    for (past, own_from, epoch, end, is_shared) in [
+        (vec![PAST], 5, 2, 3, true),
+        (vec![PAST], 5, 2, 2, false),
+        (vec![PAST], 1, 2, 2, false),
+        (vec![], 4, 0, 3, false),
+    ] {
+        for is_in_elr in [false, true] {
+            let producers = Producers::of_deleted([StoredBatch { sequence, base: 2, end: 3 }], 3);
+            let epochs = EpochTable::after(&past, 3);
+            let log = RecoveredLog { start: 3, end: 3, durable_end: 3, epochs, producers, ..Rig::log(&[]) };
+            let mut rig = Rig::over(log, 0);
+            let mut view = PartitionView { isr: [TWO].into(), ..following(TWO, 5) };
+            view.elr.extend(is_in_elr.then_some(ME));
+            (view.unclean.epoch, view.foreign.log.own_from) = (Some(LeaderEpoch(5)), LeaderEpoch(own_from));
+            let asked = subscribed(&rig.assign(view)).expect("a subscription");
+            assert_eq!((asked.last_epoch, asked.log_end), (Some(LeaderEpoch(epoch)), u64::MAX));
+            let effects = diverge(&mut rig, asked.subscription, epoch, end);
+            assert_eq!(withdraws_and_resets(&effects), (!is_shared && is_in_elr, !is_shared && !is_in_elr));
+            assert_eq!(rig.replica.producers().count(), usize::from(is_shared || is_in_elr));
+        }
     }
 }
 
