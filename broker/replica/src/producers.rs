@@ -375,7 +375,7 @@ mod tests {
         }
         producers.refused(&sequence(0, 0, 1, 1), PRODUCER_IDLE_MS);
         assert!(producers.known.len() <= PRODUCERS_MAX + 2 * PRODUCERS_SLACK + 1);
-        producers.forget_deleted_transactions(1);
+        producers.forget_deleted_transactions(1, 1);
         assert!(!producers.transactions.are_open());
     }
 

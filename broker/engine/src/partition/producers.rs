@@ -317,8 +317,7 @@ fn known_at_start(log: &Log) -> Result<Producers, LogError> {
     let page = page.as_deref().and_then(|page| postcard::take_from_bytes::<(u64, Vec<Row>)>(page).ok());
     // If an older release has deleted more since, the producers may be further on than the page says.
     let ((below, rows), rest) = page.filter(|((below, _), _)| *below >= start).unwrap_or_default();
-    // A rewind has made this a log with foreign batches, in which such transactions are forgotten.
-    let mut transactions = if log.provenance().rewinds == 0 { transactions_in(rest) } else { Vec::new() };
+    let mut transactions = transactions_in(rest);
     // Compaction passes only transactions that have ended, and may have removed their markers since.
     transactions.retain(|known| known.open.is_none() || log.forgotten() <= below);
     Ok(Producers::at_start(&batches_in(rows, rest).collect::<Vec<_>>(), &transactions, start))

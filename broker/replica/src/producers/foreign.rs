@@ -85,11 +85,12 @@ impl Producers {
         self.known.retain(|_, producer| !producer.batches.is_empty());
     }
 
-    /// Forgets the open transactions whose records all lie below the log start. A replica that has copied or read the log from there
-    /// does not know of them. If it leads, it aborts no foreign one among them, and the other replicas would wait for ever.
-    pub(crate) fn forget_deleted_transactions(&mut self, start: u64) {
+    /// Forgets the open foreign transactions whose records all lie below the log start. A replica that has copied or read the log from there
+    /// does not know of them. If it leads, it aborts none of them, and the other replicas would wait for ever.
+    pub(crate) fn forget_deleted_transactions(&mut self, start: u64, foreign_end: u64) {
         let last_batch = |producer: i64| self.known.get(&producer).and_then(|known| known.batches.back());
-        self.transactions.forget_deleted(start, |producer| last_batch(producer).is_some_and(|last| last.end <= start));
+        let is_deleted = |producer: i64| last_batch(producer).is_some_and(|last| last.end <= start);
+        self.transactions.forget_deleted(start.min(foreign_end), is_deleted);
     }
 
     /// Whether a truncation to `to` would leave a transaction open and none of its batches remembered. Nothing would then tell when

@@ -15,11 +15,13 @@ use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;
 
 impl Own {
-    /// Whether the log has had no batch since it was rewound, and some of these deleted ones are new to it.
+    /// Whether the log has had no batch since it was rewound, and some of these deleted ones are new to it. A log with a past of this
+    /// cluster's own has inherited everything together with that, and would lose its transactions.
     pub(super) fn has_to_inherit(&self, batches: &[StoredBatch]) -> bool {
         self.foreign.has_foreign_epochs()
             && self.log.start == self.log.end
             && self.log.last_epoch().is_none()
+            && self.foreign_end() >= self.log.start
             && self.producers.is_behind(&Producers::of_deleted(batches.iter().copied(), self.log.start))
     }
 

@@ -114,13 +114,12 @@ impl Own {
         }
     }
 
-    /// A log with foreign batches hands none on: see [`Self::forget_deleted_transactions`].
+    /// Foreign ones are not handed on: see [`Self::forget_deleted_transactions`].
     pub(super) fn deleted_transactions(&self, start: u64) -> Vec<TransactionalProducer> {
-        if self.foreign.has_foreign_epochs() {
-            Vec::new()
-        } else {
-            self.producers.transactions_below(start, self.log.forgotten)
-        }
+        let mut all = self.producers.transactions_below(start, self.log.forgotten);
+        let foreign_end = self.foreign_end();
+        all.retain(|known| known.open.or(known.last.map(|last| last.base)) >= Some(foreign_end));
+        all
     }
 
     /// The log was reset, and continues one that has deleted this.
@@ -148,15 +147,13 @@ impl Own {
         (renamed_below.0 > 0).then(|| self.end_below(renamed_below))
     }
 
-    /// In a log with foreign batches, all replicas have to agree on the open transactions, because only the leader aborts them. This
-    /// cluster's own are included, since they look the same once the foreign batches are deleted. Their coordinators still end them.
+    /// All replicas have to agree on the open foreign transactions, because only the leader aborts them. One of this cluster's own counts
+    /// as foreign only if the epochs no longer show what it is. Its coordinator still ends it.
     pub(super) fn forget_deleted_transactions(&mut self) {
-        if self.foreign.has_foreign_epochs() {
-            self.producers.forget_deleted_transactions(self.log.start);
-        }
+        self.producers.forget_deleted_transactions(self.log.start, self.foreign_end());
     }
 
-    /// Whether a push would add records to a transaction that the leader has forgotten, and that this replica forgets once it has the
+    /// Whether a push would add records to a transaction that the leader may have forgotten, as this replica would once it has the
     /// leader's log start. They may belong to the producer's next one.
     pub(super) fn would_join_forgotten(&self, push: &Pushed) -> bool {
         let start = push.log_start.min(self.log.end);

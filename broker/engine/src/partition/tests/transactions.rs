@@ -5,7 +5,7 @@ use super::super::markers::{batch_of, step_of};
 use super::super::producers::{DELETED_PAGE, encode_deleted, recover};
 use super::super::set_aside::{acknowledged, dismiss};
 use super::super::unknown_outcomes::UnknownOutcome;
-use super::foreign::numbered;
+use super::foreign::{numbered, plain};
 use super::*;
 use crate::limits::TRANSACTION_OVERDUE_MS;
 use broker_replica::aborted::AbortedTransaction;
@@ -330,6 +330,24 @@ impl Trio {
 
     fn have_open_transactions(&mut self) -> [bool; 3] {
         [1, 2, 3].map(|id| self.with(id, |p, _, _| p.replica().producers().transactions().are_open()))
+    }
+}
+
+#[test]
+fn a_former_mirror_keeps_its_own_open_transaction_when_all_its_records_are_deleted() {
+    for start in [2, 4] {
+        let mut trio = Trio::mirror();
+        trio.copy(&[plain(0, 1, 10)]);
+        trio.commit(|view| (view.foreign.link, view.foreign.shown_epoch) = (None, None));
+        trio.open_numbered(1);
+        trio.delete_below(1, start);
+        trio.replace_disk(3);
+        trio.power_cycle(3);
+        trio.lead(3);
+        trio.wait(1_000);
+        assert_eq!((trio.log(3).0, trio.log(3).1, trio.have_open_transactions()), (start, 4, [true; 3]));
+        assert_eq!(trio.end_transaction(7), Some(Ok(4)));
+        assert_eq!(trio.have_open_transactions(), [false; 3]);
     }
 }
 
