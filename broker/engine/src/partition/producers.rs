@@ -523,7 +523,11 @@ impl Partition {
     /// The producers of a log that a rewind has emptied. Below its new start it has the same history as before, unless it begins anew.
     pub(super) fn producers_below(&mut self, to: RewindTo) -> Result<Producers, LogError> {
         let RewindTo::End(start) = to else {
-            return self.log.remove_snapshot_page(DELETED_PAGE).map(|()| Producers::default());
+            // A page that was only removed might come back after the rewind is durable.
+            if self.log.load_snapshot_page(DELETED_PAGE)?.is_some() {
+                self.log.store_durable_page(DELETED_PAGE, &encode_deleted(0, &[], &[]))?;
+            }
+            return Ok(Producers::default());
         };
         self.save_deleted(start)?;
         Ok(Producers::of_deleted(self.replica.producers().batches_below(start), start))

@@ -1,7 +1,7 @@
 //! Idempotent producers over real logs: restarts, deleted records, full disks, and records dated by the leader.
 
 use super::super::foreign::{ForeignAppend, with_real_times};
-use super::super::producers::{DELETED_PAGE, recover};
+use super::super::producers::{DELETED_PAGE, encode_deleted, recover};
 use super::foreign::{SOURCE_EPOCH, in_transaction, marker, numbered, plain, stamped};
 use super::*;
 use broker_replica::input::Inheritance;
@@ -597,6 +597,15 @@ fn a_log_keeps_its_own_deleted_batches_if_there_is_no_room_to_reset_it() {
     assert_eq!(page(&mut trio).as_ref(), Some(&before));
     trio.with(1, |p, _, _| p.log.reset(40)).expect("there is room");
     assert_eq!(page(&mut trio), Some(before), "another reset does not take the page that was given up");
+}
+
+#[test]
+fn a_rewind_that_begins_anew_empties_the_page_of_deleted_batches() {
+    let mut trio = Trio::overtaken();
+    trio.inherit();
+    trio.rewind_to(RewindTo::Empty(40));
+    let page = trio.with(1, |p, _, _| p.log.load_durable_page(DELETED_PAGE)).expect("a sound disk");
+    assert_eq!(page, Some(encode_deleted(0, &[], &[])));
 }
 
 #[test]
