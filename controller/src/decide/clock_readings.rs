@@ -78,6 +78,7 @@ mod tests {
         for (passed_ms, is_kept) in [(timers().session_timeout_ms, true), (2 * DAY_MS, false)] {
             world.mono += passed_ms;
             tick(&mut world, right_ms);
+            assert!(!tick(&mut world, right_ms), "one reading is enough");
             assert_eq!(world.image.topics.get(at.topic).is_some(), is_kept, "after {passed_ms} ms more");
         }
     }
