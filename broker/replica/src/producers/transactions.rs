@@ -145,7 +145,7 @@ pub struct OpenTransaction {
     /// The offset after its last batch, if that is known.
     pub end: Option<u64>,
     pub leader_epoch: LeaderEpoch,
-    /// The leader epoch and the offset of its first record, or of the log start if that record is deleted.
+    /// The leader epoch and the offset of its first record. If that epoch is forgotten, those of a later record.
     pub position: (LeaderEpoch, u64),
     /// Those of this cluster's last marker with the same producer epoch.
     pub previous_marker: Option<(LeaderEpoch, u64)>,

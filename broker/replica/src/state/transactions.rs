@@ -36,6 +36,16 @@ impl Own {
         })
     }
 
+    /// The leader epoch and offset of a record, even a deleted one. If its epoch is forgotten, those of the first record whose epoch is not.
+    fn position_of(&self, offset: u64) -> Option<(LeaderEpoch, u64)> {
+        if let Some(epoch) = self.log.epochs.epoch_at(offset) {
+            return Some((LeaderEpoch(epoch), offset));
+        }
+        let history = self.log.epochs.history_below(self.log.end);
+        let known = history.iter().rfind(|known| known.start <= offset).or(history.first())?;
+        Some((LeaderEpoch(known.epoch), offset.max(known.start)))
+    }
+
     /// Refuses a batch whose producer may have been fenced since a coordinator last confirmed its transaction.
     pub(super) fn unconfirmed(&self, request: &Produce, leader_epoch: LeaderEpoch, now: Now) -> Option<ErrorCode> {
         let TransactionBatch::Records { producer, confirmation, .. } = request.transaction? else { return None };
@@ -144,8 +154,9 @@ impl Replica {
         let (Role::Leader(leadership), producers) = (&self.role, &self.own.producers) else { return None };
         let (first, known) = producers.transactions().open_of(producer)?;
         let (end, leader_epoch) = (producers.end_of(producer), leadership.epoch());
-        let (view, offset) = (&leadership.view, first.max(self.own.log.start));
-        let written_in = self.own.log.epochs.epoch_at(offset).map_or(leader_epoch, LeaderEpoch);
+        let view = &leadership.view;
+        let (written_in, offset) =
+            self.own.position_of(first).unwrap_or_else(|| (leader_epoch, first.max(self.own.log.start)));
         // The marker may be deleted. If its epoch is forgotten too, that was at most the transaction's.
         let epoch_of = |base: u64| {
             self.own.log.epochs.history_below(base + 1).last().map_or(written_in, |last| LeaderEpoch(last.epoch))

@@ -398,6 +398,26 @@ fn a_replica_keeps_the_open_transactions_of_the_history_that_it_shares_with_an_u
     }
 }
 
+#[test]
+fn a_transaction_whose_records_are_deleted_is_suspect_and_keeps_its_position_after_an_unclean_election() {
+    for is_inherited in [false, true] {
+        let mut trio = Trio::new();
+        trio.commit(|view| view.config.replaces_markers = true);
+        trio.open_numbered(1);
+        let (before, _) = trio.with(1, |p, _, _| p.open_transactions().next()).expect("it is open");
+        trio.delete_below(1, 3);
+        if is_inherited {
+            trio.replace_disk(3);
+        }
+        trio.fall_back_to(3);
+        let (open, is_suspect) = trio.with(3, |p, _, _| p.open_transactions().next()).expect("it is still open");
+        assert_eq!((open.position, is_suspect), (before.position, true), "inherited: {is_inherited}");
+        trio.write(3, 7, "next");
+        trio.settle();
+        assert_eq!(trio.log(3).1, 3, "the next transaction waits");
+    }
+}
+
 impl Trio {
     /// After an election that may have lost the marker of producer 7, whose next batch and markers have all been refused.
     fn with_suspect(is_unclean: bool) -> (Self, OpenTransaction) {
