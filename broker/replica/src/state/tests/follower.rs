@@ -332,6 +332,29 @@ fn a_log_that_would_begin_inside_a_batch_takes_the_whole_batch() {
 }
 
 #[test]
+fn a_log_that_takes_a_whole_batch_does_not_replace_what_it_has_stored_about_deleted_ones() {
+    let (mut rig, asked) = follow(RecoveredLog::empty(), 0, false);
+    let subscription = subscribed(&begin_at_40(&mut rig, asked.subscription)).expect("it asks again").subscription;
+    start(&mut rig, subscription);
+    let sequence =
+        Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 5, is_append_time: false, checksum: 0 };
+    let deleted = Deleted { batches: vec![StoredBatch { sequence, base: 2, end: 3 }], ..Deleted::default() };
+    rig.step(Input::Deleted { subscription, deleted });
+    let push = Pushed {
+        subscription,
+        leader_epoch: LeaderEpoch(5),
+        from: 40,
+        batches: vec![BatchSpan { base: 38, end: 44, epoch: LeaderEpoch(2), sequence: None, transaction: None }],
+        high_watermark: Some(44),
+        log_start: 40,
+        notes: Default::default(),
+    };
+    let now = rig.moment();
+    rig.replica.step(Input::Pushed(push), now, &mut Vec::new());
+    assert_eq!((rig.replica.keeps_history(), rig.replica.inherited().len()), (true, 0));
+}
+
+#[test]
 fn the_leaders_high_watermark_is_taken_over_up_to_the_log_end_and_its_start_up_to_that() {
     let (mut rig, subscription) = copying();
     rig.push(subscription, &[(0, 10, 5)], 4);
