@@ -132,6 +132,12 @@ impl Archive {
         Ok((cut..=completion.last() + u64::from(damage.is_some()), damage))
     }
 
+    /// The oldest cut that a walk from this full cut reads. It is kept even if the later cuts no longer have its records in their tails.
+    pub async fn first_walked(&self, full: u64) -> Result<u64> {
+        let stored = self.read_cut_or_spare(full).await?;
+        Ok(tails_of(self, &stored.cut, 0).since().unwrap_or(full).min(full))
+    }
+
     /// Fails if the damage that has limited the `walked` cuts of a pin has passed since. The walk may then have reported nothing.
     pub(crate) async fn confirm_damage(
         &self,
@@ -147,6 +153,16 @@ impl Archive {
     }
 }
 
+/// The tails that a walk from this full cut follows, if the cuts up to `done` have been visited.
+fn tails_of(archive: &Archive, full: &pb::Cut, done: u64) -> Tails {
+    let mut tails = Tails::new(archive);
+    for (at, row) in rows_of(full) {
+        let from = if full.number <= done { stored_offset(copy_of(row)) } else { 0 };
+        tails.want(at, row, full.number, from..u64::MAX);
+    }
+    tails
+}
+
 impl Walk {
     /// Over these cuts, and those since the full one before them. Cuts up to `done` are taken to have been visited.
     pub(crate) async fn begin(archive: &Archive, cuts: RangeInclusive<u64>, done: u64) -> Result<Walk> {
@@ -159,10 +175,7 @@ impl Walk {
             passed_over.extend(link.cut.is_err().then_some(link.numbers));
             let Some(stored) = link.cut.ok().filter(|stored| stored.cut.full == stored.cut.number) else { continue };
             start = stored.cut.number;
-            for (at, row) in rows_of(&stored.cut) {
-                let from = if start <= done { stored_offset(copy_of(row)) } else { 0 };
-                tails.want(at, row, start, from..u64::MAX);
-            }
+            tails = tails_of(archive, &stored.cut, done);
             break;
         }
         let cuts = archive.chain(tails.since().unwrap_or(first).min(first)..=last);

@@ -5,6 +5,7 @@
 use archive::limits::FOLDER_ROUNDS;
 use archive::{Archive, ArchiveError, ShortName, State};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use crate::check::{self, Check, Checked, Object};
 use crate::limits::NAMING_CUTS_MAX;
@@ -66,8 +67,8 @@ pub enum Reviewed {
     },
     Suspects(Vec<Review>),
     Pins(Vec<String>),
-    /// With the last cut that the keeper needs.
-    Loaded(Box<State>, u64),
+    /// With all cuts that `verify` and `expire` read for the keeper.
+    Loaded(Box<State>, RangeInclusive<u64>),
     /// This cut cannot be loaded either, but a later one may.
     Spoiled {
         cut: u64,
@@ -254,7 +255,8 @@ async fn load(archive: &Archive, keeper: &Keeper, cut: u64) -> Result<Reviewed, 
     let Some(newest) = archive.newest_cut().await? else { return Ok(Reviewed::NotKept) };
     let state = archive.load(cut).await?;
     let last = if *keeper == Keeper::Window { newest } else { archive.completed_by(&state, newest).await? };
-    Ok(Reviewed::Loaded(Box::new(state), last))
+    let oldest = archive.first_walked(state.head().full).await?.max(1);
+    Ok(Reviewed::Loaded(Box::new(state), oldest..=last))
 }
 
 /// It reports no damage, since the window's first cut has a finding already.

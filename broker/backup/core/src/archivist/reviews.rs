@@ -12,9 +12,10 @@ use protocol::rpc::pb::admin::v1::BackupProblem;
 use protocol::rpc::pb::archive::v1 as pb;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
+use std::ops::RangeInclusive;
 
 use super::census::Census;
-use super::checks::{Depth, Pass};
+use super::checks::{Depth, Pass, needed_cuts};
 use super::status::problem;
 use super::{Archivist, Asked, Now};
 use crate::check::{Earlier, Object};
@@ -38,7 +39,7 @@ struct Target {
     last: u64,
     /// After the first cut, it goes on with this one.
     resume_at: u64,
-    /// What is left of a cut after the first one.
+    /// What is left of a cut after the first one. Before that, the older cuts that are kept although no restore of the first reads them.
     added: Vec<Object>,
     /// What was named last. Most cuts name the same again.
     catalog: Option<pb::ObjectRef>,
@@ -46,12 +47,14 @@ struct Target {
 }
 
 impl Target {
-    fn new(keeper: Keeper, first: Box<State>, last: u64, seed: u64) -> Self {
+    fn new(keeper: Keeper, first: Box<State>, kept: RangeInclusive<u64>, seed: u64) -> Self {
+        let (oldest, last) = kept.into_inner();
+        let added = (oldest..needed_cuts(&first).start).map(Object::Cut).collect();
         let mut pass = Pass::default();
         pass.begin(&first, seed);
         let indexes = first.rows().iter().filter_map(|(at, row)| Some((*at, row.copy.as_ref()?.index.clone()?)));
         let (indexes, cut, catalog) = (indexes.collect(), first.head().number, first.head().catalog.clone());
-        Self { keeper, first, pass, cut, last, resume_at: 0, added: Vec::new(), catalog, indexes }
+        Self { keeper, first, pass, cut, last, resume_at: 0, added, catalog, indexes }
     }
 
     fn next(&mut self, depth: Depth, now: Millis) -> Option<Review> {
@@ -280,10 +283,11 @@ impl Reviews {
                 self.keepers.rotate_left((seed % self.keepers.len().max(1) as u64) as usize);
                 self.keepers.push_back(Keeper::Window);
             }
-            (Reviewed::Loaded(first, last), Some(keeper)) => {
+            (Reviewed::Loaded(first, kept), Some(keeper)) => {
+                let (oldest, last) = kept.into_inner();
                 let last = self.overtaken.filter(|_| *keeper == Keeper::Window).unwrap_or(last);
                 let resume_at = if *keeper == Keeper::Window { mem::take(&mut self.interrupted_at) } else { 0 };
-                self.target = Some(Target { resume_at, ..Target::new(keeper.clone(), first, last, seed) });
+                self.target = Some(Target { resume_at, ..Target::new(keeper.clone(), first, oldest..=last, seed) });
             }
             (Reviewed::Spoiled { cut, .. }, _) => {
                 self.search_at = cut + 1;
@@ -393,7 +397,8 @@ impl Archivist {
 
     pub(super) fn reviewed(&mut self, depth: Depth, (review, cause): (Review, Cause), reviewed: Reviewed, now: Now) {
         let bytes = match &reviewed {
-            Reviewed::Loaded(state, _) => state.full_size() + state.size_since_full(),
+            // The full cut is read once more for its tails.
+            Reviewed::Loaded(state, _) => 2 * state.full_size() + state.size_since_full(),
             Reviewed::Sound(checked) => checked.bytes,
             Reviewed::Damaged { bytes, .. } | Reviewed::Spoiled { bytes, .. } => *bytes,
             Reviewed::Counted { .. } | Reviewed::Suspects(_) | Reviewed::Pins(_) | Reviewed::NotKept => 0,

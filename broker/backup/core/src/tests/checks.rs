@@ -347,6 +347,35 @@ fn the_cut_of_a_damaged_or_lost_pin_is_still_mended() {
 }
 
 #[test]
+fn a_cut_that_is_kept_only_for_a_tail_of_the_full_cut_before_a_pin_is_mended() {
+    let (mut world, mut running) = backed_up();
+    let (last, since) = (world.newest_cut(), world.copy(1).tail_since);
+    while block_on(world.archive.read_cut(world.newest_cut())).unwrap().cut.full <= last {
+        world.round(&mut running);
+    }
+    for number in 0..2 {
+        let log = world.log(number);
+        log.start = log.end();
+    }
+    world.round(&mut running);
+    let cut = world.newest_cut();
+    block_on(world.archive.pin(&Pin { name: "kept".to_owned(), cut, lasts_ms: 0, hash: None })).unwrap();
+    while block_on(world.archive.floor()).unwrap() <= cut {
+        assert!(world.newest_cut() < cut + 200, "the pinned cut does not leave the window");
+        world.store.set_time(world.now.wall);
+        world.round(&mut running);
+        let expiry = Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None };
+        block_on(world.archive.expire(&expiry, &|_| {})).unwrap();
+    }
+    let lost = names(&world, "/cuts/").into_iter().find(|name| name.ends_with(&format!("{since:012}"))).unwrap();
+    world.store.remove(&lost);
+    assert!(damaged_objects(&world).contains(&lost));
+    world.run(&mut running, 4 * REVIEW_PAUSE_MS);
+    assert_eq!(damaged_objects(&world), [""; 0]);
+    assert_eq!(world.problems(&running), [""; 0]);
+}
+
+#[test]
 fn a_window_whose_first_cut_is_lost_with_its_spare_is_still_mended() {
     let (mut world, mut running) = backed_up();
     world.run(&mut running, 2 * PATIENCE_MS);
