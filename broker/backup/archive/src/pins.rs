@@ -160,10 +160,10 @@ impl Archive {
         Ok(names.into_iter().collect())
     }
 
-    /// The last cut whose uploads a restore of this state needs.
+    /// The last cut that a restore of this state reads. It may have no uploads, and only show that none will come.
     pub async fn completed_by(&self, state: &State, newest: u64) -> Result<u64> {
         let mut completion = Completion::new(state);
-        self.complete(&mut completion, newest).await?.map_or(Ok(completion.through()), Err)
+        self.complete(&mut completion, newest).await?.map_or(Ok(completion.last()), Err)
     }
 
     /// Writes a pin that takes over from one which is about to lapse. The floor may have passed its cut, so it promises nothing by itself.
