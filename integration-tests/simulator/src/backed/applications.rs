@@ -13,6 +13,7 @@ use crate::plan::{EVENTS, INPUT, LEDGER, LOOSE, TABLE};
 use crate::process::partition_of_name;
 use crate::sometimes::Sometimes;
 use crate::told::TransactionName;
+use crate::twists::Twist;
 use crate::wire::{Answer, Ask, Asks, Heard, InTransaction, Question, ToBroker};
 use crate::workers::worker::{News, Piece, Says, Worker};
 use archive::Host;
@@ -184,27 +185,32 @@ impl Application {
     }
 }
 
+/// The values of a batch, and when it was made if its client sends topic ids.
+type Unanswered = (Vec<u64>, Option<Millis>);
+
 /// Writes to all partitions in turns, also to those of restored topics, and never gives a batch up.
+///
+/// Only a client that sends topic ids can follow a topic to a new name with its sequence numbers. So where topics are renamed it is
+/// such a client, and a retry keeps its timestamps.
 async fn produce(application: Application) {
     let port = &application.port;
-    let (mut id, mut partitions) = (None, BTreeMap::<TopicPartition, (i32, u64, Option<Vec<u64>>)>::new());
+    let (mut id, mut partitions) = (None, BTreeMap::<TopicPartition, (i32, u64, Option<Unanswered>)>::new());
     application.begin().await;
     while application.goes_on().await {
         let drawn = port.with(move |run| {
             let own =
                 partitions_in(run.image()).filter(|(_, it)| run.world.plan.link.is_none() || !is_linked(&it.name));
             let all = Some(own.map(|(at, _)| at).collect::<Vec<_>>()).filter(|all| !all.is_empty())?;
-            Some((id.or_else(|| run.new_producer_id())?, *run.rng.one_of(&all), run.new_values()))
+            let made_at = run.world.plan.twists.contains(&Twist::TopicsRenamed).then_some(run.world.now);
+            Some((id.or_else(|| run.new_producer_id())?, *run.rng.one_of(&all), (run.new_values(), made_at)))
         });
-        let Some((producer, at, new_values)) = drawn.await else { continue };
+        let Some((producer, at, new_batch)) = drawn.await else { continue };
         id = Some(producer);
         let (sequence, end, unanswered) = partitions.entry(at).or_default();
-        let values = unanswered.get_or_insert(new_values).clone();
+        let (values, made_at) = unanswered.get_or_insert(new_batch).clone();
         let batch =
             InTransaction { producer: (producer, 0), sequence: *sequence, values: values.clone(), confirmation: None };
-        match application
-            .say(Says::Leader(at, Ask::Idempotent { batch, made_at: None, patience: LEADER_PATIENCE_MS }))
-            .await
+        match application.say(Says::Leader(at, Ask::Idempotent { batch, made_at, patience: LEADER_PATIENCE_MS })).await
         {
             Some(Heard::Leader(Answer::Written { base })) => {
                 (*sequence, *unanswered) = (*sequence + i32::try_from(values.len()).unwrap_or(0), None);
