@@ -302,7 +302,7 @@ fn a_poisoned_log_refuses_everything() {
 fn a_staged_page_replaces_the_old_one_exactly_if_its_reset_has_happened() {
     for survives in [0b00, 0b01, 0b10, 0b11] {
         for calls in 0.. {
-            let disk = MemStorage::new();
+            let disk = disk();
             let open = || try_open(&disk, LogConfig::default()).expect("a sound disk").0;
             let mut log = open();
             log.reset(5).and_then(|()| log.store_durable_page("page", b"old")).expect("there is room");
