@@ -11,7 +11,7 @@ from testkit.checks import Failure, expect
 from testkit.cluster import Cluster
 from testkit.records import Writer, committed_offsets, number_in, read_committed
 from testkit.report import Figure
-from testkit.seawall import LINK
+from testkit.seawall import LINK, Dev
 
 INPUT, TABLE, GROUP, KEY = "in", "global-table.table", "readers", b"key"
 # Each reader has a client id of its own, because one that shares it with a writer is sent to the owner anyway.
@@ -52,6 +52,10 @@ def commit(owner: Cluster, offset: int) -> None:
         owner.wait(f"offset {offset} is committed", is_committed)
 
 
+def has_one_image(region: Dev) -> bool:
+    return len({node.get("batch_no") for node in region.view("metadata hash")["nodes"]}) == 1
+
+
 def run(options: argparse.Namespace) -> list[Figure]:
     with started(options) as regions, ExitStack() as cleanup:
         east, west = regions["east"], regions["west"]
@@ -67,6 +71,7 @@ def run(options: argparse.Namespace) -> list[Figure]:
         west.command(f"link switchover {LINK} --yes")
         east.await_mirror(2)
         east.command(f"link pause {LINK}")
+        east.wait("all brokers know of the pause", lambda: has_one_image(east))
 
         began = time.monotonic()
         update_table(west, application, 2)

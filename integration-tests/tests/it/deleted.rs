@@ -145,7 +145,8 @@ fn a_broker_that_was_stopped_during_a_purge_deletes_the_files_when_it_returns() 
 
 #[test]
 fn a_purge_spares_only_the_logs_of_a_broker_whose_history_the_controllers_could_not_confirm() {
-    let cluster = TestCluster::start(program(), &Options::default());
+    // Only the controller that was active remembers a shutdown, so no other may be elected.
+    let cluster = TestCluster::start(program(), &Options { controllers: 1, ..Options::default() });
     cluster.run("topic create orders --partitions 1 --replicas 3");
     cluster.produce("orders", 0..1_000);
     cluster.await_in_sync(3);

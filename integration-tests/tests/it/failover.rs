@@ -1,6 +1,7 @@
 //! A cluster in two data centres loses one, fails over with one command, and gets it back.
 
 use crate::program;
+use crate::recovery::await_copies;
 use deploy::dev::layout::NodeName;
 use integration_tests::kit::{Options, TestCluster, eventually, stderr, stdout};
 use serde_json::Value;
@@ -133,6 +134,8 @@ fn a_replica_that_was_moved_in_its_absence_reports_only_what_an_unclean_election
     cluster.run("topic create events --partitions 1 --replicas 2 --config min.insync.replicas=1");
     cluster.run("partition move events/0 --to 1,2 --wait 1m");
     cluster.produce("events", 0..100);
+    // A broker that is killed before it has stored any metadata cannot confirm the controllers' history, and reports its whole log.
+    await_copies(&cluster, "events");
     cluster.stop(two);
     cluster.produce("events", 100..107);
     cluster.kill(one);
