@@ -7,7 +7,7 @@
 //! power failure tears two of them. If no copy is usable, the whole log is read. What that cannot bring back, the remembered batches
 //! and transactions below the log start, is made durable before they are deleted.
 
-use log::{Damage, Log, LogError};
+use log::{Damage, EpochStart, EpochTable, Log, LogError};
 use protocol::batch::Parts;
 use protocol::ids::TopicPartition;
 use protocol::metadata::links::RewindTo;
@@ -288,19 +288,31 @@ fn known_before(
 /// The version of the transactions that follow the checksums in the page of deleted batches, if there are any.
 const DELETED_TRANSACTIONS_VERSION: u32 = 1;
 
-pub(super) fn encode_deleted(below: u64, batches: &[StoredBatch], transactions: &[TransactionalProducer]) -> Vec<u8> {
+/// `history` has the leader epochs of the records that the transactions were derived from.
+pub(super) fn encode_deleted(
+    below: u64,
+    batches: &[StoredBatch],
+    transactions: &[TransactionalProducer],
+    history: &[EpochStart],
+) -> Vec<u8> {
     let head = (below, batches.iter().map(row).collect::<Vec<_>>(), checksums(batches));
     let page = match transactions {
         [] => postcard::to_vec(&head),
-        _ => postcard::to_vec(&(head, DELETED_TRANSACTIONS_VERSION, transactions)),
+        _ => postcard::to_vec(&(head, DELETED_TRANSACTIONS_VERSION, transactions, history)),
     };
     page.expect("plain numbers always serialise")
 }
 
-/// The transactions in what follows the rows of that page.
-fn transactions_in(rest: &[u8]) -> Vec<TransactionalProducer> {
-    match postcard::take_from_bytes::<(Checksums, u32, Vec<TransactionalProducer>)>(rest) {
-        Ok(((_, DELETED_TRANSACTIONS_VERSION, transactions), _)) => transactions,
+/// The transactions in what follows the rows of that page, if the log has their history below its start. Releases up to 0.3 keep the
+/// page when they give the log another history.
+fn transactions_in(rest: &[u8], log: &Log) -> Vec<TransactionalProducer> {
+    let start = log.start_offset();
+    let last_epoch = |history: &[EpochStart]| history.iter().rfind(|it| it.start < start).map(|it| it.epoch);
+    let ours = last_epoch(&log.epochs().history_below(start));
+    match postcard::take_from_bytes::<(Checksums, u32, Vec<TransactionalProducer>, Vec<EpochStart>)>(rest) {
+        Ok(((_, DELETED_TRANSACTIONS_VERSION, transactions, history), _)) if last_epoch(&history) == ours => {
+            transactions
+        }
         _ => Vec::new(),
     }
 }
@@ -317,7 +329,7 @@ fn known_at_start(log: &Log) -> Result<Producers, LogError> {
     let page = page.as_deref().and_then(|page| postcard::take_from_bytes::<(u64, Vec<Row>)>(page).ok());
     // If an older release has deleted more since, the producers may be further on than the page says.
     let ((below, rows), rest) = page.filter(|((below, _), _)| *below >= start).unwrap_or_default();
-    let mut transactions = transactions_in(rest);
+    let mut transactions = transactions_in(rest, log);
     // Compaction passes only transactions that have ended, and may have removed their markers since.
     transactions.retain(|known| known.open.is_none() || log.forgotten() <= below);
     Ok(Producers::at_start(&batches_in(rows, rest).collect::<Vec<_>>(), &transactions, start))
@@ -432,7 +444,8 @@ impl Partition {
             ([], []) => Ok(()),
             _ => {
                 self.ensure_page_is_read()?;
-                self.log.store_durable_page(DELETED_PAGE, &encode_deleted(below, &batches, &transactions))
+                let page = encode_deleted(below, &batches, &transactions, &self.log.epochs().history_below(below));
+                self.log.store_durable_page(DELETED_PAGE, &page)
             }
         }
     }
@@ -447,7 +460,8 @@ impl Partition {
         {
             return Ok(());
         }
-        let page = encode_deleted(start, batches, transactions);
+        let history = EpochTable::after(self.replica.inherited_epochs(), start).history_below(start);
+        let page = encode_deleted(start, batches, transactions, &history);
         self.ensure_page_is_read()?;
         self.log.stage_page(DELETED_PAGE, &page)
     }
@@ -525,7 +539,7 @@ impl Partition {
         let RewindTo::End(start) = to else {
             // A page that was only removed might come back after the rewind is durable.
             if self.log.load_snapshot_page(DELETED_PAGE)?.is_some() {
-                self.log.store_durable_page(DELETED_PAGE, &encode_deleted(0, &[], &[]))?;
+                self.log.store_durable_page(DELETED_PAGE, &encode_deleted(0, &[], &[], &[]))?;
             }
             return Ok(Producers::default());
         };
@@ -614,9 +628,33 @@ mod tests {
     fn the_page_of_deleted_batches_has_the_golden_format() {
         let golden = [9, 1, 128, 128, 128, 128, 224, 1, 6, 254, 255, 255, 255, 15, 2, 1, 1, 5, 8];
         let golden = [&golden[..], &[1, 1, 10, 11, 12, 13]].concat();
-        assert_eq!(encode_deleted(9, &[row()], &[]), golden);
+        assert_eq!(encode_deleted(9, &[row()], &[], &[PAST]), golden);
         let transactions = [1, 1, 128, 128, 128, 128, 224, 1, 6, 1, 5, 1, 128, 128, 128, 128, 224, 1, 4, 2, 1, 3, 4];
-        assert_eq!(encode_deleted(9, &[row()], &[open_at_row()]), [&golden[..], &transactions[..]].concat());
+        let expected = [&golden[..], &transactions[..], &[1, 2, 0]].concat();
+        assert_eq!(encode_deleted(9, &[row()], &[open_at_row()], &[PAST]), expected);
+    }
+
+    const PAST: EpochStart = EpochStart { epoch: 2, start: 0 };
+
+    #[test]
+    fn the_page_of_deleted_batches_opens_no_transaction_in_a_log_of_another_history() {
+        let later = EpochStart { epoch: 3, start: 8 };
+        // Release 0.3 keeps no epochs at a reset, and knows one again after a trim. A crash before a trim leaves a lower start.
+        for (start, history, is_open) in [
+            (9, vec![PAST, later], true),
+            (8, vec![PAST], true),
+            (9, vec![], false),
+            (8, vec![], false),
+            (9, vec![PAST], false),
+        ] {
+            let mut log = torn(false);
+            let page = encode_deleted(9, &[row()], &[open_at_row()], &[PAST, later]);
+            log.store_durable_page(DELETED_PAGE, &page).expect("there is room");
+            log.expect_history(&history);
+            log.reset(start).expect("a sound disk");
+            let found = recover(&mut log, at(0)).expect("a sound disk");
+            assert_eq!(found.transactions().are_open(), is_open, "from {start}, after {history:?}");
+        }
     }
 
     /// A transaction that begins with the batch of `row`, after a committed one.
@@ -631,7 +669,7 @@ mod tests {
         for (forgotten, is_open) in [(9, true), (10, false)] {
             let mut log = torn(false);
             log.reset_for_copy(9, forgotten).expect("a sound disk");
-            let page = encode_deleted(9, &[row()], &[open_at_row()]);
+            let page = encode_deleted(9, &[row()], &[open_at_row()], &[]);
             log.store_durable_page(DELETED_PAGE, &page).expect("there is room");
             let found = known_at_start(&log).expect("a sound disk");
             assert_eq!((found.batches(), found.transactions().are_open()), (vec![row()], is_open));
@@ -834,7 +872,7 @@ mod tests {
             store(&mut log, at(0), &mut Producers::default()).expect("there is room");
             let stored = match is_transactional {
                 true => log.store_snapshot_page(&copy_name(0), &encode(at(0), 0, None, &Producers::default())),
-                false => log.store_durable_page(DELETED_PAGE, &encode_deleted(0, &[], &[])),
+                false => log.store_durable_page(DELETED_PAGE, &encode_deleted(0, &[], &[], &[])),
             };
             stored.expect("there is room");
             // As under release 0.3, the log's state never learns of it.

@@ -605,7 +605,7 @@ fn a_rewind_that_begins_anew_empties_the_page_of_deleted_batches() {
     trio.inherit();
     trio.rewind_to(RewindTo::Empty(40));
     let page = trio.with(1, |p, _, _| p.log.load_durable_page(DELETED_PAGE)).expect("a sound disk");
-    assert_eq!(page, Some(encode_deleted(0, &[], &[])));
+    assert_eq!(page, Some(encode_deleted(0, &[], &[], &[])));
 }
 
 #[test]

@@ -373,7 +373,7 @@ fn an_empty_replica_drops_what_it_has_inherited_from_a_history_that_was_given_up
         assert_eq!(trio.have_open_transactions(), [false; 3]);
         for id in [2, 3] {
             let page = trio.with(id, |p, _, _| p.log.load_durable_page(DELETED_PAGE)).expect("a sound disk");
-            assert_eq!(page, Some(encode_deleted(0, &[], &[])), "broker {id}");
+            assert_eq!(page, Some(encode_deleted(0, &[], &[], &[])), "broker {id}");
         }
     }
 }
