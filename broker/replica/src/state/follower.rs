@@ -304,11 +304,12 @@ impl Following {
     }
 
     /// Resets the log to the leader's log start. A leader also answers so if it knows the epoch of a doubtful past only from its deleted
-    /// records, whose epochs it has just sent.
+    /// records, whose epochs it has just sent. Batches without epochs are the leader's past if it has sent exactly those.
     fn begin_at(&mut self, log_start: u64, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
         if let Some(past) = self.doubtful_past(own) {
             let theirs = EpochTable::after(&self.inherited.epochs, log_start).end_in_history(past.0, log_start);
-            if covers_past(theirs, own) {
+            let changes_nothing = log_start == own.log.start && self.inherited == own.deleted(log_start);
+            if covers_past(theirs, own) || changes_nothing {
                 self.shares_past = true;
                 self.subscribe(own, effects);
                 return None;

@@ -310,6 +310,26 @@ fn an_empty_log_with_foreign_batches_remembers_only_those_that_the_leader_is_kno
 }
 
 #[test]
+fn an_empty_mirror_is_not_reset_if_the_leader_has_inherited_the_same_batches() {
+    let sequence =
+        Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 5, is_append_time: false, checksum: 0 };
+    let ours = StoredBatch { sequence, base: 2, end: 3 };
+    let other = StoredBatch { base: 1, end: 2, ..ours };
+    for (theirs, log_start, resets) in [(ours, 3, false), (other, 3, true), (ours, 4, true)] {
+        let producers = Producers::of_deleted([ours], 3);
+        let mut rig = Rig::over(RecoveredLog { start: 3, end: 3, durable_end: 3, producers, ..Rig::log(&[]) }, 0);
+        let mut view = PartitionView { isr: [TWO].into(), ..following(TWO, 5) };
+        (view.unclean.epoch, view.foreign.log.own_from) = (Some(LeaderEpoch(5)), LeaderEpoch(4));
+        let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
+        rig.step(Input::Deleted { subscription, deleted: Deleted { batches: vec![theirs], ..Deleted::default() } });
+        let answer = ToFollower::BeginAt { leader_epoch: LeaderEpoch(5), log_start };
+        let effects = rig.step(Input::Answered { subscription, answer });
+        assert_eq!(withdraws_and_resets(&effects), (false, resets), "{theirs:?} below {log_start}");
+        assert_eq!(subscribed(&effects).map(|again| again.log_end), Some(log_start));
+    }
+}
+
+#[test]
 fn a_log_that_is_truncated_to_its_inherited_past_compares_that_too() {
     let (mut rig, asked) = follow_with_past(5, false);
     let question = subscribed(&diverge(&mut rig, asked.subscription, 1, 4)).expect("it subscribes again");
