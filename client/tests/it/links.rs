@@ -4,8 +4,8 @@ use crate::fake::groups::Member;
 use crate::fake::{Fake, Watched};
 use client::admin::wire::ResourceKind;
 use client::{
-    Admin, ClientConfig, Compression, Consumer, ConsumerConfig, Error, Producer, ProducerConfig, ProducerRecord, Start,
-    Topics, TransactionError,
+    Admin, ClientConfig, Compression, Consumer, ConsumerConfig, Error, NewTopic, Producer, ProducerConfig,
+    ProducerRecord, Start, Topics, TransactionError,
 };
 use protocol::batch::BatchBuilder;
 use protocol::error::ErrorCode;
@@ -392,6 +392,19 @@ async fn an_admin_with_addresses_of_both_clusters_changes_no_topic_that_has_a_na
     for outcome in outcomes {
         assert!(matches!(outcome, Err(Error::AmbiguousTopic { .. })), "{outcome:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_admin_with_addresses_of_two_clusters_neither_creates_nor_restores_a_topic() {
+    let (east, west) = (Fake::start(1).await, Fake::start(1).await);
+    let admin = || Admin::new(ClientConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap());
+    let topic = NewTopic { name: "t".to_owned(), partitions: 1, ..NewTopic::default() };
+    let outcomes =
+        [admin().create_topic(&topic, false).await.map(drop), admin().restore_topic("t", None).await.map(drop)];
+    for outcome in outcomes {
+        assert!(matches!(outcome, Err(Error::AmbiguousTopic { .. })), "{outcome:?}");
+    }
+    assert!(east.world.lock().topics.is_empty() && west.world.lock().topics.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

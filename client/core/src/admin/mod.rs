@@ -49,8 +49,8 @@ pub use protocol::rpc::pb::txn::v1 as wire_txn;
 ///
 /// A command is meant for the cluster that it is sent to. So an admin never follows a cluster link, and neither do the consumers and
 /// producers that it makes: they report the refusal of a mirror. If the bootstrap addresses are of several clusters, set `home.cluster`.
-/// Without it, deleting, growing or configuring a topic in no link, or deleting its records, fails with [`Error::AmbiguousTopic`] once
-/// two clusters have answered at those addresses.
+/// Without it, creating or restoring a topic fails with [`Error::AmbiguousTopic`] once two clusters have answered at those addresses. So
+/// does deleting, growing or configuring a topic in no link, or deleting its records.
 #[derive(Debug, Clone)]
 pub struct Admin {
     cluster: Cluster,
@@ -113,7 +113,7 @@ impl Admin {
             ..Default::default()
         };
         let mut attempts = Attempts::default();
-        match self.execute("create topic", request, &mut attempts).await {
+        match self.unless_ambiguous(&topic.name).await?.execute("create topic", request, &mut attempts).await {
             Err(error) if error.code() == Some(ErrorCode::TopicExists) && attempts.maybe_done => {
                 self.created_before(topic).await.ok_or(error)
             }
@@ -203,8 +203,9 @@ impl Admin {
         request: &pb::RestoreTopicRequest,
     ) -> Result<pb::RestoreTopicResponse, Error> {
         let (topic, new_name) = (&request.topic, Some(request.new_name.as_str()).filter(|name| !name.is_empty()));
+        let admin = self.unless_ambiguous(new_name.unwrap_or(topic)).await?;
         let mut attempts = Attempts::default();
-        match self.execute("restore topic", request.clone(), &mut attempts).await {
+        match admin.execute("restore topic", request.clone(), &mut attempts).await {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopic) && attempts.maybe_done => {
                 self.restored_before(topic, new_name).await.ok_or(error)
             }
