@@ -98,7 +98,8 @@ fn with_horizon(header: &Header, base_timestamp: i64) -> Header {
     Header { attributes: Attributes(header.attributes.0 | DELETE_HORIZON), base_timestamp, ..*header }
 }
 
-/// A batch with a new header, and those records of `batch` that are `kept`.
+/// A batch with a new header, and those records of `batch` that are `kept`. If it exceeds the limit, the size in the error is only
+/// what had been written when that was noticed.
 fn rewrite(batch: &[u8], header: Header, kept: &[bool], limits: &Limits) -> Result<Vec<u8>, BatchError> {
     let (old_codec, limit) = (header.attributes.compression()?, limits.max_batch_bytes);
     let write = |encoder: &mut dyn Write| {
@@ -112,10 +113,11 @@ fn rewrite(batch: &[u8], header: Header, kept: &[bool], limits: &Limits) -> Resu
         }
         out.into_inner().map(drop).map_err(|error| old_codec.failed(error))
     };
-    let usual = Some(old_codec.compress_written(write)?).filter(|body| Header::LEN + body.len() <= limit);
+    let room = limit.saturating_sub(Header::LEN);
+    let usual = Some(old_codec.compress_written(room, write)?).filter(|body| body.len() <= room);
     let (codec, body) = match usual {
         Some(body) => (old_codec, body),
-        None => old_codec.compress_tightly(limit.saturating_sub(Header::LEN), write)?,
+        None => old_codec.compress_tightly(room, write)?,
     };
     let header = Header { attributes: Attributes((header.attributes.0 & !CODEC) | u16::from(codec.code())), ..header };
     let size = Header::LEN + body.len();

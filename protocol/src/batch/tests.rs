@@ -746,3 +746,30 @@ fn records_that_repeat_beyond_the_window_of_gzip_still_fit_as_lz4_or_snappy() {
         assert!(matches!(within(value.len() / 2), Err(BatchError::TooLarge { .. })), "{codec:?}");
     }
 }
+
+#[test]
+fn compression_stops_soon_after_its_output_exceeds_the_room() {
+    const ROOM: usize = 10_000;
+    for codec in Compression::ALL {
+        let write_noise = |out: &mut dyn std::io::Write| {
+            let mut state = 0x9e37_79b9_7f4a_7c15_u64;
+            let mut word = |_: u32| {
+                state ^= state << 13;
+                state ^= state >> 7;
+                state ^= state << 17;
+                state.to_le_bytes()
+            };
+            // 16 MiB in all.
+            for _ in 0..256 {
+                let noise: Vec<u8> = (0..8 * 1024).flat_map(&mut word).collect();
+                out.write_all(&noise).map_err(|error| codec.failed(error))?;
+            }
+            Ok::<(), BatchError>(())
+        };
+        let usual = codec.compress_written(ROOM, write_noise).expect("too much output is no error").len();
+        assert!((ROOM + 1..1 << 20).contains(&usual), "{codec:?}: {usual}");
+        // Here lz4 and snappy collect 4 MiB before they write anything.
+        let tight = codec.compress_tightly(ROOM, write_noise).expect("too much output is no error").1.len();
+        assert!((ROOM + 1..5 << 20).contains(&tight), "{codec:?}: {tight}");
+    }
+}
