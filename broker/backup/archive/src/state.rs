@@ -62,6 +62,11 @@ impl State {
         Ok(())
     }
 
+    /// Forgets the rows of all other topics. No further cut may be applied then.
+    pub fn keep_rows_of(&mut self, topics: &BTreeSet<TopicId>) {
+        self.rows.retain(|at, _| topics.contains(&at.topic));
+    }
+
     /// The last cut, without its rows and groups.
     pub fn head(&self) -> &pb::Cut {
         &self.head

@@ -3,7 +3,7 @@
 use archive::{Archive, ArchiveError, ShortName, StoredCut, tail_base};
 use bytes::Bytes;
 use prost::Message;
-use protocol::ids::TopicPartition;
+use protocol::ids::{TopicId, TopicPartition};
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archive::v1 as pb;
 use std::collections::BTreeMap;
@@ -87,6 +87,8 @@ pub struct Checked {
     /// How much was downloaded.
     pub(crate) bytes: u64,
     pub(crate) named: Vec<Object>,
+    /// Those of a catalog.
+    pub(crate) live_topics: Vec<TopicId>,
     /// With what is wrong. A pack has only its damaged places.
     pub(crate) damaged: Option<(Object, String)>,
 }
@@ -158,7 +160,7 @@ pub(crate) fn additions(stored: StoredCut) -> Checked {
         }
     }
     named.extend(packs(places_of(stored.cut.topics), &Namer::Cut(number)));
-    Checked { bytes: stored.size + stored.spare_size, named, damaged: None }
+    Checked { bytes: stored.size + stored.spare_size, named, ..Checked::default() }
 }
 
 /// Whether the partition's newest index does not lead to the object, as after it was sealed anew. That may then have expired.
@@ -205,7 +207,12 @@ pub(crate) async fn read(archive: &Archive, check: &Check) -> Result<Checked, Ar
             named.extend(stored.cut.catalog.map(|catalog| Object::Catalog(catalog, *number)));
             (stored.size + stored.spare_size, named)
         }
-        Object::Catalog(catalog, _) => (archive.check_catalog(catalog).await?.encoded_len() as u64, Vec::new()),
+        Object::Catalog(catalog, _) => {
+            let catalog = archive.check_catalog(catalog).await?;
+            let live = catalog.topics.iter().filter(|topic| topic.last_live_cut.is_none());
+            let live_topics = live.filter_map(|topic| topic_id(&topic.id).ok()).collect();
+            return Ok(Checked { bytes: catalog.encoded_len() as u64, live_topics, ..Checked::default() });
+        }
         Object::Index { stretch, leads_to } => {
             let (index, at) = (archive.check_index(&stretch.index).await?, stretch.at);
             let bytes = index.encoded_len() as u64;
@@ -228,10 +235,10 @@ pub(crate) async fn read(archive: &Archive, check: &Check) -> Result<Checked, Ar
             let places = flaws.iter().map(|(position, _)| places[*position].clone()).collect();
             let object = Object::Pack { pack: pack.clone(), named_by: named_by.clone(), places };
             let damaged = flaws.first().map(|(_, flaw)| (object, flaw.to_string()));
-            return Ok(Checked { bytes: if check.reads_records { size } else { 0 }, named: Vec::new(), damaged });
+            return Ok(Checked { bytes: if check.reads_records { size } else { 0 }, damaged, ..Checked::default() });
         }
     };
-    Ok(Checked { bytes, named, damaged: None })
+    Ok(Checked { bytes, named, ..Checked::default() })
 }
 
 fn places_of(topics: Vec<pb::TopicRows>) -> Vec<(TopicPartition, pb::Place)> {

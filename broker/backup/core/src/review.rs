@@ -41,7 +41,9 @@ pub enum Review {
     Load(Keeper),
     /// While that fails for a pin: loads the cut that its witness names.
     LoadWitnessed(Keeper),
-    /// While it fails for the window: tries this cut, or the window's first if that is later.
+    /// Loads a cut of the window in which a deleted topic is back.
+    LoadUndeleted(u64),
+    /// While a load fails for the window: tries this cut, or the window's first if that is later.
     LoadLater(u64),
     /// Reads the cut `later`, which `cut` needs or is.
     Additions {
@@ -121,7 +123,7 @@ impl Review {
     pub(crate) fn keeper(&self) -> Option<&Keeper> {
         match self {
             Self::Count { .. } | Self::Round { .. } | Self::ListPins => None,
-            Self::LoadLater(_) => Some(&Keeper::Window),
+            Self::LoadUndeleted(_) | Self::LoadLater(_) => Some(&Keeper::Window),
             Self::Load(keeper) | Self::LoadWitnessed(keeper) => Some(keeper),
             Self::Additions { keeper, .. } | Self::Check { keeper, .. } => Some(keeper),
         }
@@ -165,6 +167,7 @@ async fn examine(archive: &Archive, review: &Review) -> Result<Reviewed, Archive
         Review::Round { round, reads_records } => return suspects(archive, *round, *reads_records).await,
         Review::ListPins => return Ok(Reviewed::Pins(archive.pin_names().await?)),
         Review::LoadLater(cut) => return load_later(archive, *cut).await,
+        Review::LoadUndeleted(cut) => (&Keeper::Window, *cut, load(archive, &Keeper::Window, *cut).await),
         Review::Load(keeper) | Review::LoadWitnessed(keeper) => {
             let first = match review {
                 Review::Load(Keeper::Pin(name)) => archive.lasting_cut(name).await,
@@ -259,7 +262,7 @@ async fn load(archive: &Archive, keeper: &Keeper, cut: u64) -> Result<Reviewed, 
     Ok(Reviewed::Loaded(Box::new(state), oldest..=last))
 }
 
-/// It reports no damage, since the window's first cut has a finding already.
+/// It reports no damage, since the load that has failed has a finding already.
 async fn load_later(archive: &Archive, cut: u64) -> Result<Reviewed, ArchiveError> {
     // An error would have this review repeated ahead of all others, for as long as the floors alone cannot be listed.
     let Ok(floor) = archive.floor().await else {

@@ -2,12 +2,13 @@
 //!
 //! A pinned cut and the window's first one are checked like the newest, and each later one for what it adds. What `census` or `checks`
 //! point to goes first. Damage that cannot be mended at once is tried again ever less often, since its records may yet be uploaded again.
+//! No restore reads a deleted topic, so one that the first cut has as deleted is checked as of the cut in which it is back.
 //!
 //! Invariants: damage is reported once it was found again while the newest cut needed no repair, and until it is mended or its cut is no
 //! longer kept. A pass that has left anything out does not count as having read the backup back. Reviews and `checks` share one rate.
 
 use archive::{ShortName, State};
-use protocol::ids::{Millis, TopicPartition};
+use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::rpc::pb::admin::v1::BackupProblem;
 use protocol::rpc::pb::archive::v1 as pb;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,7 +19,7 @@ use super::census::Census;
 use super::checks::{Depth, Pass, needed_cuts};
 use super::status::problem;
 use super::{Archivist, Asked, Now};
-use crate::check::{Earlier, Object};
+use crate::check::{Checked, Earlier, Object};
 use crate::jobs::{Job, StoreJob};
 use crate::limits::{CHECK_PAUSE_MS, FINDING_PAUSE_MS, FINDINGS_MAX, REVIEW_PAUSE_MS, SUSPECTS_MAX};
 use crate::review::{Attempt, Keeper, Review, Reviewed};
@@ -32,8 +33,14 @@ pub const WINDOW_DAMAGED: &str = "backup-window-damaged";
 #[derive(Debug)]
 struct Target {
     keeper: Keeper,
+    /// The first cut, and later that of the topics which have last come back, with only their rows.
     first: Box<State>,
     pass: Pass,
+    /// The topics that the passes have left out.
+    deleted: BTreeSet<TopicId>,
+    /// The cut in which one of those is back, until it or a later one is loaded, and the last cut that was tried.
+    undeleted_in: Option<u64>,
+    tried: u64,
     /// The cut whose objects are being checked, and the last one to come.
     cut: u64,
     last: u64,
@@ -54,12 +61,31 @@ impl Target {
         pass.begin(&first, seed);
         let indexes = first.rows().iter().filter_map(|(at, row)| Some((*at, row.copy.as_ref()?.index.clone()?)));
         let (indexes, cut, catalog) = (indexes.collect(), first.head().number, first.head().catalog.clone());
-        Self { keeper, first, pass, cut, last, resume_at: 0, added, catalog, indexes }
+        let mut deleted: BTreeSet<TopicId> = first.rows().keys().map(|at| at.topic).collect();
+        deleted.retain(|id| first.topic(*id).is_some_and(|topic| topic.last_live_cut.is_some()));
+        let (undeleted_in, tried) = (None, 0);
+        Self { keeper, first, pass, deleted, undeleted_in, tried, cut, last, resume_at: 0, added, catalog, indexes }
+    }
+
+    /// Begins a pass over the topics that are back in `cut`, whose state this is.
+    fn add_undeleted(&mut self, mut state: Box<State>, seed: u64) {
+        let back: BTreeSet<TopicId> = state.live_topics().filter_map(|(id, _)| self.deleted.take(&id)).collect();
+        state.keep_rows_of(&back);
+        self.pass.begin(&state, seed);
+        (self.first, self.undeleted_in) = (state, None);
     }
 
     fn next(&mut self, depth: Depth, now: Millis) -> Option<Review> {
         let object = self.pass.next(&self.first, now).map(|(object, _)| object).or_else(|| self.added.pop());
         if object.is_none() {
+            if let Some(since) = self.undeleted_in.filter(|_| self.tried < self.cut) {
+                self.tried = self.cut;
+                return Some(if since == self.cut {
+                    Review::LoadUndeleted(since)
+                } else {
+                    Review::LoadLater(self.cut)
+                });
+            }
             self.cut = self.resume_at.max(self.cut + 1);
         }
         let keeper = self.keeper.clone();
@@ -70,9 +96,12 @@ impl Target {
         Some(Review::check(keeper, cut, object, depth == Depth::Records))
     }
 
-    fn add_named(&mut self, named: Vec<Object>) {
+    fn add_named(&mut self, Checked { named, live_topics, .. }: Checked) {
         if self.cut == self.first.head().number {
             return self.pass.add_named(named);
+        }
+        if live_topics.iter().any(|id| self.deleted.contains(id)) {
+            self.undeleted_in = Some(self.cut);
         }
         for mut object in named {
             let is_needed = match (&self.keeper, &mut object) {
@@ -284,18 +313,23 @@ impl Reviews {
                 self.keepers.push_back(Keeper::Window);
             }
             (Reviewed::Loaded(first, kept), Some(keeper)) => {
+                if let Some(target) = self.target.as_mut().filter(|target| target.cut == first.head().number) {
+                    return target.add_undeleted(first, seed);
+                }
                 let (oldest, last) = kept.into_inner();
                 let last = self.overtaken.filter(|_| *keeper == Keeper::Window).unwrap_or(last);
                 let resume_at = if *keeper == Keeper::Window { mem::take(&mut self.interrupted_at) } else { 0 };
                 self.target = Some(Target { resume_at, ..Target::new(keeper.clone(), first, oldest..=last, seed) });
             }
+            // The target tries again after its next cut.
+            (Reviewed::Spoiled { .. }, _) if self.target.is_some() => {}
             (Reviewed::Spoiled { cut, .. }, _) => {
                 self.search_at = cut + 1;
                 self.keepers.push_front(Keeper::Window);
             }
             (Reviewed::Sound(checked), _) => {
                 self.read_packs.extend(review.read_pack().filter(|_| review.keeper() == Some(&Keeper::Window)));
-                self.target.as_mut().expect("only a target has objects checked").add_named(checked.named);
+                self.target.as_mut().expect("only a target has objects checked").add_named(*checked);
             }
             (_, Some(Keeper::Window)) => match self.target.take().filter(|_| depth == Depth::Records) {
                 Some(target) => {

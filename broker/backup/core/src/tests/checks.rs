@@ -9,6 +9,7 @@ use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::archive::v1::Pin;
 use protocol::rpc::pb::archivist::v1::{ReportDamage, Suspect};
 
+use super::erasure::{delete, restore};
 use super::world::{Running, World, at};
 use crate::check::{self, Check, Earlier, Namer, Object, Stretch, additions};
 use crate::limits::{BEHIND_MS, CHECK_PAUSE_MS, CHECK_TROUBLE_MS, REVIEW_PAUSE_MS, UNREAD_MS};
@@ -373,6 +374,47 @@ fn a_cut_that_is_kept_only_for_a_tail_of_the_full_cut_before_a_pin_is_mended() {
     world.run(&mut running, 4 * REVIEW_PAUSE_MS);
     assert_eq!(damaged_objects(&world), [""; 0]);
     assert_eq!(world.problems(&running), [""; 0]);
+}
+
+/// The topic is deleted in all cuts of the window.
+fn deleted() -> (World, Running) {
+    let (mut world, mut running) = backed_up();
+    let last_live = world.newest_cut();
+    delete(&mut world);
+    while block_on(world.archive.floor()).unwrap() <= last_live {
+        assert!(world.newest_cut() < last_live + 200, "the topic does not leave the window");
+        world.store.set_time(world.now.wall);
+        world.round(&mut running);
+        let expiry = Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None };
+        block_on(world.archive.expire(&expiry, &|_| {})).unwrap();
+    }
+    (world, running)
+}
+
+#[test]
+fn what_a_deleted_topic_had_before_the_window_is_reviewed_as_far_as_a_cut_after_its_return_needs_it() {
+    let mut needs = Vec::new();
+    for name in names(&deleted().0, "/pack") {
+        let (mut world, mut running) = deleted();
+        zero(&world, &name);
+        world.run(&mut running, 3 * REVIEW_PAUSE_MS);
+        assert!(!world.problems(&running).contains(&WINDOW.to_owned()), "no cut needs {name} yet");
+
+        // It comes back without its first stretch, and then retention deletes the rest.
+        let (mut world, mut running) = deleted();
+        world.log(0).start = 40;
+        restore(&mut world);
+        (0..2).for_each(|_| world.round(&mut running));
+        let cut = world.newest_cut();
+        world.logs.0.values_mut().for_each(|log| log.start = log.end());
+        world.round(&mut running);
+        zero(&world, &name);
+        world.run(&mut running, 4 * REVIEW_PAUSE_MS);
+        let is_needed = !unreadable(&world, cut).is_empty();
+        assert_eq!(world.problems(&running), Vec::from_iter(is_needed.then_some(WINDOW)), "{name}");
+        needs.push(is_needed);
+    }
+    assert!(needs.contains(&true) && needs.contains(&false));
 }
 
 #[test]

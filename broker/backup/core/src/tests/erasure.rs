@@ -45,7 +45,7 @@ fn packs(world: &World) -> Vec<String> {
     world.store.names().into_iter().filter(|name| name.contains("/pack")).collect()
 }
 
-fn delete(world: &mut World) {
+pub(super) fn delete(world: &mut World) {
     world.fold(Fact::TopicDeleted(TopicDeleted { topic: at(0).topic, at_ms: 1 }));
 }
 
@@ -55,9 +55,11 @@ fn set_leader(world: &mut World, partition: u32, leader: LeaderChange) {
     world.log(partition).leader_epoch = world.image.topics.partition(at(partition)).unwrap().leader_epoch.0;
 }
 
-fn restore(world: &mut World) {
+pub(super) fn restore(world: &mut World) {
     world.fold(Fact::TopicUndeleted(TopicUndeleted { topic: at(0).topic, name: "orders".to_owned() }));
-    (0..3).for_each(|partition| set_leader(world, partition, LeaderChange::Broker(BrokerId(1))));
+    for at in world.logs.0.clone().into_keys() {
+        set_leader(world, at.partition, LeaderChange::Broker(BrokerId(1)));
+    }
 }
 
 /// Expires all but the last cuts, and returns the warnings.
