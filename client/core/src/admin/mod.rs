@@ -49,8 +49,8 @@ pub use protocol::rpc::pb::txn::v1 as wire_txn;
 ///
 /// A command is meant for the cluster that it is sent to. So an admin never follows a cluster link, and neither do the consumers and
 /// producers that it makes: they report the refusal of a mirror. If the bootstrap addresses are of several clusters, set `home.cluster`.
-/// Without it, creating or restoring a topic fails with [`Error::AmbiguousTopic`] once two clusters have answered at those addresses. So
-/// does deleting, growing or configuring a topic in no link, or deleting its records.
+/// Without it, creating, restoring, deleting, growing or configuring a topic, or deleting its records, fails with
+/// [`Error::AmbiguousTopic`] once two clusters have answered at those addresses, unless the name is that of a live topic in a link.
 #[derive(Debug, Clone)]
 pub struct Admin {
     cluster: Cluster,
