@@ -267,7 +267,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     /// Whether a recovery, an election or controllers that have gone back may have lost records that were acknowledged up to this epoch. If
-    /// their partition is gone, only their [age](crate::partition::age) counts, so it does not matter which images this broker has seen.
+    /// their partition is gone, only their [age] counts, so it does not matter which images this broker has seen.
     /// `age` gets the epoch to go by.
     pub(super) fn may_have_lost(
         &self,
