@@ -40,7 +40,9 @@ impl Log {
         self.sync()?;
         let index = retry_read(|| self.index_up_to(to))?;
         if index.next < self.start {
+            // The log start lies inside a batch or a gap. What was deleted is still this log's history.
             let start = self.start;
+            self.next_history = self.epochs.inheritance(start);
             return self.begin_anew(start, self.forgotten, false).map(|()| start);
         }
         self.truncate_to(index)?;

@@ -268,6 +268,21 @@ fn dropping_the_head_keeps_the_epoch_at_the_log_start() {
 }
 
 #[test]
+fn a_truncation_to_a_log_start_inside_a_batch_keeps_the_epochs_of_deleted_records() {
+    let disk = disk();
+    let (mut log, _) = open(&disk, tiny());
+    for (base, epoch) in [(0, 1), (4, 2), (8, 3)] {
+        log.append(base, &batch(base, epoch, 4, 40, base)).expect("append");
+    }
+    log.drop_head(6).expect("drop");
+    assert_eq!(log.truncate(7).expect("truncate"), 6);
+    let history = [EpochStart { epoch: 1, start: 0 }, EpochStart { epoch: 2, start: 4 }];
+    assert_eq!(log.epochs().history_below(6), history);
+    disk.crash(&mut || false);
+    assert_eq!(open(&disk, tiny()).0.epochs().history_below(6), history);
+}
+
+#[test]
 fn a_reset_log_begins_at_the_new_offset() {
     let disk = disk();
     let (mut log, _) = open(&disk, tiny());

@@ -236,7 +236,8 @@ impl Partition {
     /// Moves all segments aside, as a log of their own, and leaves an empty log that begins at `start`.
     fn move_log_aside(&mut self, aside: &Path, start: u64, label: set_aside::Label) -> Result<(), LogError> {
         let offsets = self.log.start_offset()..self.log.end_offset();
-        if offsets != (start..start) || self.log.last_epoch().is_some() || self.log.forgotten() > 0 {
+        let has_epochs = self.log.last_epoch().is_some() || !self.log.epochs().inheritance(start).is_empty();
+        if offsets != (start..start) || has_epochs || self.log.forgotten() > 0 {
             self.log.set_aside_for_copy(start, 0)?;
         }
         former::move_aside(&mut self.log, &self.data, self.at, aside, &offsets, label)

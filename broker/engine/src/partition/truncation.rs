@@ -164,7 +164,11 @@ impl Partition {
             let offsets = start..truncating.tail.as_ref().map_or(end, |tail| tail.offsets.start);
             former::Agreement { epoch: self.replica.wire_state().leader_epoch, offsets }.store(&mut self.log)?;
         }
-        self.log.expect_history(self.replica.inherited_epochs());
+        let history = match self.replica.keeps_history() {
+            true => self.log.epochs().inheritance(to),
+            false => self.replica.inherited_epochs().to_vec(),
+        };
+        self.log.expect_history(&history);
         if renames {
             self.log.set_aside_for_copy(to, forgotten)?;
             former::try_settling(&mut self.log, &self.data, self.at)?;

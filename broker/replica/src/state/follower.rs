@@ -480,7 +480,7 @@ impl Following {
             own.log.request_saves(true, effects);
             let forgotten = own.log.forgotten;
             // What is stored about deleted batches stays. A list that has followed the leader's answer lacks the transactions.
-            self.inherited = Deleted { epochs: own.log.epochs.inheritance(start), ..Deleted::default() };
+            self.inherited = Deleted::default();
             effects.push(Effect::ResetForCopy { start, forgotten, keep_aside: false, overruled: None });
             return Some(LogOp::ResetForPush(Box::new(push)));
         }

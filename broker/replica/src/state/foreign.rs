@@ -10,7 +10,7 @@ use super::waiting::WaitingProduce;
 use super::{Replica, Role};
 use crate::effect::{Effect, FatalReason, ProduceOutcome};
 use crate::foreign::ForeignView;
-use crate::input::{Acks, BatchSpan, Deleted, FollowerLog, ForeignBatches, Input, Produce, ToFollower};
+use crate::input::{Acks, BatchSpan, FollowerLog, ForeignBatches, Input, Produce, ToFollower};
 use crate::lease::{Guard, Now};
 use crate::limits::{FOREIGN_GAP_MAX, OPEN_TRANSACTIONS_MAX};
 use crate::producers::transactions::{Marker, TransactionBatch, TransactionStep};
@@ -234,9 +234,9 @@ impl Leadership {
     ) -> Option<LogOp> {
         match (op, result) {
             (LogOp::ResetForForeign(foreign), &Input::Truncated { start, end }) => {
-                let batches = own.producers.batches_below(start);
+                let deleted = own.deleted(start);
                 own.truncate(true, start, end);
-                own.inherit(Deleted { batches, ..Deleted::default() });
+                own.inherit(deleted);
                 return Some(self.append_foreign(foreign, own, effects));
             }
             (LogOp::ResetForForeign(foreign), Input::TruncationFailed) => {

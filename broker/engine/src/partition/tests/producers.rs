@@ -638,3 +638,37 @@ fn a_former_mirror_tells_which_transactions_were_committed_and_which_offsets_it_
     assert_eq!(trace(&mut trio, 8, 1), None);
     assert_eq!(trace(&mut trio, 8, -2).as_deref(), Some("unknown after a later transaction"));
 }
+
+/// A mirror whose logs are empty, and know only the epoch of the records below offset 3.
+fn mirror_with_past() -> Trio {
+    let mut trio = Trio::mirror();
+    trio.copy(&[plain(0, 4, 10)]);
+    trio.with(1, |p, now, out| p.step(Input::Retain { upto: 3 }, now, out));
+    trio.settle();
+    trio.rewind_to(RewindTo::End(3));
+    trio.wait(100);
+    trio
+}
+
+/// The first offset of which this broker's log knows the epoch, and its replica.
+fn first_with_epoch(trio: &mut Trio, id: u32) -> [Option<u64>; 2] {
+    let both = trio.with(id, |p, _, _| [p.log.epochs().inheritance(3), p.replica.deleted(3).epochs]);
+    both.map(|epochs| epochs.first().map(|first| first.start))
+}
+
+#[test]
+fn a_mirror_keeps_its_past_epochs_if_the_first_batch_reaches_below_its_start() {
+    let mut trio = mirror_with_past();
+    assert_eq!(trio.copy(&[plain(2, 2, 10)]), Some(Ok(4)));
+    for id in 1..=3 {
+        assert_eq!(first_with_epoch(&mut trio, id), [Some(0); 2], "broker {id}");
+    }
+}
+
+#[test]
+fn a_rewind_that_begins_anew_drops_the_past_epochs_of_an_empty_log() {
+    let mut trio = mirror_with_past();
+    assert_eq!(first_with_epoch(&mut trio, 1), [Some(0); 2]);
+    trio.rewind_to(RewindTo::Empty(3));
+    assert_eq!(first_with_epoch(&mut trio, 1), [None; 2]);
+}
