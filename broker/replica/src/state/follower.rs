@@ -108,8 +108,8 @@ impl Following {
     }
 
     fn subscribe(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
-        if let Some(epoch) = self.doubtful_past(own) {
-            return self.ask_for_end_of(epoch, own, effects);
+        if self.doubtful_past(own).is_some() {
+            return self.ask_for_end_of(last_inherited(own), own, effects);
         }
         let log = self.next_subscription(own);
         self.send(ToLeader::Subscribe(log), effects);
@@ -359,7 +359,7 @@ impl Following {
             return None;
         }
         if let Some(earlier) = ours.filter(|_| may_part_earlier) {
-            self.ask_for_end_of(LeaderEpoch(earlier), own, effects);
+            self.ask_for_end_of(Some(LeaderEpoch(earlier)), own, effects);
             self.is_overruled = true;
             return None;
         }
@@ -371,10 +371,11 @@ impl Following {
     }
 
     /// Asks where an epoch ends in the leader's log, without truncating to it first. The subscription names a log end that no leader
-    /// can continue, so it never starts, and none of it counts as a report.
-    fn ask_for_end_of(&mut self, epoch: LeaderEpoch, own: &mut Own, effects: &mut Vec<Effect>) {
+    /// can continue, so it never starts, and none of it counts as a report. Without an epoch, it asks for what the leader remembers
+    /// below its log start.
+    fn ask_for_end_of(&mut self, last_epoch: Option<LeaderEpoch>, own: &mut Own, effects: &mut Vec<Effect>) {
         let log = self.next_subscription(own);
-        self.send(ToLeader::Subscribe(FollowerLog { last_epoch: Some(epoch), log_end: u64::MAX, ..log }), effects);
+        self.send(ToLeader::Subscribe(FollowerLog { last_epoch, log_end: u64::MAX, ..log }), effects);
     }
 
     /// Whether this replica is outside the ISR, and may join it.

@@ -301,7 +301,7 @@ fn an_empty_log_with_foreign_batches_remembers_only_those_that_the_leader_is_kno
             view.elr.extend(is_in_elr.then_some(ME));
             (view.unclean.epoch, view.foreign.log.own_from) = (Some(LeaderEpoch(5)), LeaderEpoch(own_from));
             let asked = subscribed(&rig.assign(view)).expect("a subscription");
-            assert_eq!((asked.last_epoch, asked.log_end), (Some(LeaderEpoch(epoch)), u64::MAX));
+            assert_eq!((asked.last_epoch, asked.log_end), (past.last().map(|it| LeaderEpoch(it.epoch)), u64::MAX));
             let effects = diverge(&mut rig, asked.subscription, epoch, end);
             assert_eq!(withdraws_and_resets(&effects), (!is_shared && is_in_elr, !is_shared && !is_in_elr));
             assert_eq!(rig.replica.producers().count(), usize::from(is_shared || is_in_elr));

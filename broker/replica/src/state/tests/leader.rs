@@ -262,6 +262,7 @@ fn a_subscription_is_answered_by_how_the_logs_compare() {
         ("an epoch after the leader's last", 31, Some(4), diverged(3, 30)),
         ("ends before the leader's log start", 5, Some(1), anew),
         ("only an epoch before all of the leader's", 15, Some(0), anew),
+        ("a question about deleted batches without epochs", u64::MAX, None, anew),
         ("empty, beyond the leader's log end", 40, None, ToFollower::Diverged { leader_epoch, epoch: None, end: 30 }),
     ];
     for (what, log_end, last_epoch, expected) in cases {
