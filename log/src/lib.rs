@@ -36,6 +36,7 @@ pub use engine::flush::{FlushJob, Flushed};
 pub use engine::head::{Dropped, HeadDropped, HeadJob};
 pub use engine::mend::{Flaw, Patch, WrittenPatch};
 pub use engine::prefetch::Prefetch;
+pub use engine::producer_snapshot::DELETED_PAGE;
 pub use engine::read::LimitedRead;
 pub use engine::recovery::{Recovery, Truncation};
 pub use engine::scrub::{Scrub, Scrubbed};

@@ -233,6 +233,11 @@ impl<'a> DamagedFiles<'a> {
         self.state.as_ref().map(|state| state.provenance)
     }
 
+    /// Whether the state file shows that the [`crate::DELETED_PAGE`] may be of another history.
+    pub fn is_of_earlier_release(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.is_of_earlier_release)
+    }
+
     /// The default if the state file is gone or damaged.
     pub fn basis(&self) -> Basis {
         self.state.as_ref().map(|state| state.basis).unwrap_or_default()

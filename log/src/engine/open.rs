@@ -88,6 +88,7 @@ impl Log {
             loaded: LoadedIndexes::default(),
         };
         log.remove_garbage(names_unsynced, &garbage, &of_former)?;
+        log.remove_outdated_pages()?;
         log.settle_staged_pages()?;
         log.sync_recovered(&recovery, names_unsynced)?;
         Ok((log, recovery))

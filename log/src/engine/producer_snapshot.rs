@@ -20,6 +20,10 @@ use crate::storage::{Shortage, if_exists, read_up_to};
 /// The file name is part of the stored format. Releases that do not know the file ignore it.
 pub(super) const SNAPSHOT_FILE: &str = "note";
 
+/// The durable page with what the broker remembers of the records below the log start. Releases up to 0.3 leave it as it is when they
+/// give the log another history. That always changes the log's state, so [`Log::open`] removes the page if one of them has written that.
+pub const DELETED_PAGE: &str = "deleted";
+
 /// Stands between the name of a staged page and the number of the reset that it waits for.
 const STAGED: &str = ".reset-";
 
@@ -113,6 +117,23 @@ impl Log {
         self.shared.check()?;
         let result = self.settle_staged_pages();
         self.shared.guard_steps(result)
+    }
+
+    /// See [`DELETED_PAGE`]. This has to be durable before the state is next written, which removes the evidence.
+    pub(super) fn remove_outdated_pages(&mut self) -> Result<(), LogError> {
+        if !std::mem::take(&mut self.shared.lock().state.is_of_earlier_release) {
+            return Ok(());
+        }
+        let mut pages: Vec<PathBuf> = self.staged_pages.drain(..).map(|file| self.dir.join(file)).collect();
+        let deleted = self.page(DELETED_PAGE);
+        if self.storage.exists(&deleted).map_err(LogError::read(&deleted))? {
+            pages.push(deleted);
+        }
+        for page in pages {
+            remove_file(&*self.storage, &page)?;
+            self.storage.try_sync_dir(&self.dir).map_err(LogError::opening("sync of directory", &self.dir))?;
+        }
+        Ok(())
     }
 
     /// Puts a staged page in its place if its reset has happened, and removes it otherwise.

@@ -71,7 +71,8 @@ pub(crate) struct DirState {
     /// Stored next, where older versions ignore it, unless it is the default.
     #[serde(skip)]
     pub(crate) basis: Basis,
-    /// The epochs before those in `epochs`, from `EpochTable::stored_past`. Stored after `basis`, unless there are none.
+    /// The epochs before those in `epochs`, from `EpochTable::stored_past`. Stored after `basis`, unless there are none
+    /// and the log starts at 0.
     #[serde(skip)]
     pub(crate) past: Vec<EpochStart>,
     /// See [`crate::Log::had_producer_snapshot`]. Stored after `past`, behind [`SNAPSHOT_FLAG_VERSION`], if it is set.
@@ -81,6 +82,9 @@ pub(crate) struct DirState {
     /// behind [`LATER_HORIZONS_VERSION`], unless there are none.
     #[serde(skip)]
     pub(crate) later_horizons: LaterHorizons,
+    /// The log starts above 0 and `past` is not stored, so a release up to 0.3 has written this. See [`crate::DELETED_PAGE`].
+    #[serde(skip)]
+    pub(crate) is_of_earlier_release: bool,
 }
 
 impl DirState {
@@ -99,6 +103,7 @@ impl DirState {
             past: Vec::new(),
             had_snapshot: false,
             later_horizons: LaterHorizons::default(),
+            is_of_earlier_release: false,
         }
     }
 
@@ -113,7 +118,7 @@ impl DirState {
                 let later = (self.provenance, self.unfilled, self.basis, &self.past, SNAPSHOT_FLAG_VERSION, true);
                 postcard::to_vec(&(self, forgotten, PROVENANCE_VERSION, later))
             }
-            forgotten if !self.past.is_empty() => {
+            forgotten if !self.past.is_empty() || (self.start > 0 && !self.is_of_earlier_release) => {
                 let later = (self.provenance, self.unfilled, self.basis, &self.past);
                 postcard::to_vec(&(self, forgotten, PROVENANCE_VERSION, later))
             }
@@ -132,7 +137,7 @@ impl DirState {
     fn decode(record: &[u8]) -> Result<DirState, DeserializerError<UnexpectedEnd, Infallible>> {
         let (state, behind) = postcard::take_from_bytes::<DirState>(record)?;
         if behind.is_empty() {
-            return Ok(state);
+            return Ok(DirState { is_of_earlier_release: state.start > 0, ..state });
         }
         let (forgotten, behind) = postcard::take_from_bytes::<u64>(behind)?;
         let ((provenance, unfilled), behind) = match behind.split_first() {
@@ -142,6 +147,7 @@ impl DirState {
         };
         let (basis, behind) =
             if behind.is_empty() { (Basis::default(), behind) } else { postcard::take_from_bytes(behind)? };
+        let is_of_earlier_release = state.start > 0 && behind.is_empty();
         let (past, behind) = if behind.is_empty() { (Vec::new(), behind) } else { postcard::take_from_bytes(behind)? };
         let (had_snapshot, behind) = match behind.split_first() {
             None => (false, behind),
@@ -153,7 +159,17 @@ impl DirState {
             Some((&LATER_HORIZONS_VERSION, rest)) => postcard::from_bytes(rest)?,
             Some(_) => return Err(serde::de::Error::custom("unknown version")),
         };
-        Ok(DirState { forgotten, provenance, unfilled, basis, past, had_snapshot, later_horizons, ..state })
+        Ok(DirState {
+            forgotten,
+            provenance,
+            unfilled,
+            basis,
+            past,
+            had_snapshot,
+            later_horizons,
+            is_of_earlier_release,
+            ..state
+        })
     }
 }
 
@@ -373,19 +389,21 @@ mod tests {
 
     #[test]
     fn a_state_is_read_back_also_by_older_versions_and_from_them() {
-        let old = DirState { start: 7, empty: false, ..DirState::new() };
+        let old = DirState { start: 7, empty: false, is_of_earlier_release: true, ..DirState::new() };
         let new = DirState { forgotten: 300, ..old.clone() };
         assert_eq!(DirState::decode(&old.encode()), Ok(old.clone()));
         assert_eq!(DirState::decode(&new.encode()), Ok(new.clone()));
         assert_eq!(old.encode(), postcard::to_vec(&old).expect("plain numbers"), "as it always was");
-        assert_eq!(postcard::from_bytes::<DirState>(&new.encode()), Ok(old), "an older version reads what it knows");
+        let ours = DirState { is_of_earlier_release: false, ..old };
+        let stored = DirState { forgotten: 300, ..ours.clone() }.encode();
+        assert_eq!(postcard::from_bytes::<DirState>(&stored), Ok(ours), "an older version reads what it knows");
     }
 
     #[test]
     fn a_basis_follows_what_older_versions_read() {
         let basis = Basis { end: 9, epoch: 2, edition: 4, salvaged_in: 3 };
         let state = DirState { start: 7, basis, ..DirState::new() };
-        let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 9, 2, 4, 3];
+        let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 9, 2, 4, 3, 0];
         assert_eq!((state.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(state)));
         assert_eq!(postcard::from_bytes(&stored[7..]), Ok((Provenance::default(), None::<EpochStart>)));
     }
@@ -426,7 +444,7 @@ mod tests {
 
     #[test]
     fn a_provenance_has_a_version_and_follows_what_older_versions_stored() {
-        let old = DirState { start: 7, empty: false, forgotten: 3, ..DirState::new() };
+        let old = DirState { start: 7, empty: false, forgotten: 3, is_of_earlier_release: true, ..DirState::new() };
         assert_eq!(DirState::decode(&[0, 7, 0, 0, 0, 3]), Ok(old.clone()));
         let provenance = Provenance { rewinds: 2, topic_created_ms: Some(9) };
         let new = DirState { provenance, unfilled: Some(EpochStart { epoch: 4, start: 8 }), ..old };

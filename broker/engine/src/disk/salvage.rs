@@ -53,10 +53,11 @@ pub fn put_back(data: &DataDir, at: TopicPartition, stray: &Path, examined: &Sal
 }
 
 fn write(data: &DataDir, stray: &Path, examined: &Salvage, to: &Path) -> Result<(), LogError> {
-    let mut log = DamagedFiles::open(data.storage(), stray)?.write(examined, to)?;
+    let files = DamagedFiles::open(data.storage(), stray)?;
+    let mut log = files.write(examined, to)?;
     match StateFile::new(data.storage().clone(), stray.join(format!("note.{DELETED_PAGE}"))).load() {
-        Ok(Some(page)) => log.store_durable_page(DELETED_PAGE, &page)?,
-        Ok(None) => {}
+        Ok(Some(page)) if !files.is_of_earlier_release() => log.store_durable_page(DELETED_PAGE, &page)?,
+        Ok(_) => {}
         Err(error) => tracing::error!(%error, "a retry of a deleted batch may be stored again"),
     }
     log.close_clean()

@@ -21,15 +21,19 @@ use broker_replica::producers::deleted::TransactionalProducer;
 use broker_replica::producers::{Producers, Sequence, StoredBatch};
 use broker_replica::transactions::Transactions;
 
-/// Version of the snapshot. A start ignores later ones.
+/// Version of the snapshot. A start ignores those that it does not know.
 const VERSION: u32 = 2;
+
+/// The same format, for a log that has inherited batches and has no epoch before its start. Releases up to 0.3 must not read that,
+/// because they would keep those batches under a leader of another history.
+const VERSION_WITH_INHERITANCE: u32 = 3;
 
 /// The snapshot version without transaction state, written for logs that have none.
 const VERSION_WITHOUT_TRANSACTIONS: u32 = 1;
 
 /// The durable page with the remembered batches and transactions below the log start. It may grow at its end. Any other change of
 /// its format would need another name.
-pub(crate) const DELETED_PAGE: &str = "deleted";
+pub(crate) const DELETED_PAGE: &str = log::DELETED_PAGE;
 
 /// How many copies a log may have.
 const COPIES: usize = 8;
@@ -123,7 +127,7 @@ impl ProducerSnapshot {
         let (version, body) = postcard::take_from_bytes::<u32>(verified_body(at, snapshot)?).ok()?;
         let ((end, epoch, rows), rest) = postcard::take_from_bytes::<(u64, Option<u32>, Vec<Row>)>(body).ok()?;
         let (transactions, rest) = match version {
-            VERSION => postcard::take_from_bytes::<Transactions>(rest).ok()?,
+            VERSION | VERSION_WITH_INHERITANCE => postcard::take_from_bytes::<Transactions>(rest).ok()?,
             VERSION_WITHOUT_TRANSACTIONS => (Transactions::default(), rest),
             _ => return None,
         };
@@ -153,8 +157,16 @@ impl ProducerSnapshot {
 }
 
 fn snapshot_of(log: &Log, at: TopicPartition, producers: &Producers) -> Vec<u8> {
-    let end = log.end_offset();
-    encode(at, end, epoch_before(log, end), producers)
+    let (start, end) = (log.start_offset(), log.end_offset());
+    let epoch = epoch_before(log, end);
+    if start > 0 && epoch_before(log, start).is_none() {
+        let batches = producers.batches();
+        if batches.first().is_some_and(|first| first.end <= start) {
+            let (rows, transactions) = (batches.iter().map(row).collect::<Vec<_>>(), producers.transactions());
+            return with_checksum(at, &(VERSION_WITH_INHERITANCE, end, epoch, rows, transactions, checksums(&batches)));
+        }
+    }
+    encode(at, end, epoch, producers)
 }
 
 /// How many bytes a busy log takes before its snapshot is replaced.
@@ -304,7 +316,7 @@ pub(super) fn encode_deleted(
 }
 
 /// The transactions in what follows the rows of that page, if the log has their history below its start. Releases up to 0.3 keep the
-/// page when they give the log another history.
+/// page when they give the log another history, and a salvage without the log's state cannot tell whether they have.
 fn transactions_in(rest: &[u8], log: &Log) -> Vec<TransactionalProducer> {
     let start = log.start_offset();
     let last_epoch = |history: &[EpochStart]| history.iter().rfind(|it| it.start < start).map(|it| it.epoch);
@@ -625,6 +637,42 @@ mod tests {
     }
 
     #[test]
+    fn a_snapshot_with_inherited_batches_differs_from_the_golden_format_only_in_its_version() {
+        // The only batch ends at offset 8.
+        for (start, version) in [(7, 2), (8, 3)] {
+            let (mut log, producers) = (torn(false), saved().producers);
+            log.reset(start).expect("a sound disk");
+            let (snapshot, plain) = (snapshot_of(&log, at(0), &producers), encode(at(0), start, None, &producers));
+            assert_eq!((snapshot[4], &snapshot[5..]), (version, &plain[5..]));
+            let expected = ProducerSnapshot { end: start, epoch: None, producers };
+            assert_eq!(ProducerSnapshot::decode(at(0), &snapshot), Some(expected));
+        }
+    }
+
+    #[test]
+    fn no_deleted_batch_is_remembered_after_release_0_3_has_reset_the_log() {
+        for (is_reset, remembered) in [(false, 1), (true, 0)] {
+            let disk = MemStorage::new();
+            let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
+            let mut log = open();
+            log.stage_page(DELETED_PAGE, &encode_deleted(9, &[row()], &[], &[])).expect("there is room");
+            log.reset(9).expect("a sound disk");
+            store(&mut log, at(0), &mut Producers::of_deleted([row()], 9)).expect("there is room");
+            log.close_clean().expect("a sound disk");
+            if is_reset {
+                // The state of an empty log that starts at offset 9 after its second reset.
+                let state = log::StateFile::new(Arc::new(disk.clone()), "/log/state");
+                state.store(&[2, 9, 1, 0, 0]).expect("there is room");
+            }
+            let mut log = open();
+            assert_eq!(recover(&mut log, at(0)).expect("a sound disk").count(), remembered);
+            log.reset(8).expect("a sound disk");
+            drop(log);
+            assert_eq!(recover(&mut open(), at(0)).expect("a sound disk").count(), remembered, "with a new state");
+        }
+    }
+
+    #[test]
     fn the_page_of_deleted_batches_has_the_golden_format() {
         let golden = [9, 1, 128, 128, 128, 128, 224, 1, 6, 254, 255, 255, 255, 15, 2, 1, 1, 5, 8];
         let golden = [&golden[..], &[1, 1, 10, 11, 12, 13]].concat();
@@ -721,7 +769,7 @@ mod tests {
             Some(ProducerSnapshot { end: 8, epoch: Some(9), producers })
         );
         assert_eq!(
-            ProducerSnapshot::decode(at(0), &with_checksum(at(0), &(VERSION + 1, 8_u64))),
+            ProducerSnapshot::decode(at(0), &with_checksum(at(0), &(VERSION_WITH_INHERITANCE + 1, 8_u64))),
             None,
             "of a later program"
         );
