@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use log::inspect::SegmentHeader;
 use log::storage::memory::MemStorage;
-use log::{EpochTable, FlushJob, Log, LogConfig, Verify};
+use log::{EpochStart, EpochTable, FlushJob, Log, LogConfig, Verify};
 use proptest::prelude::*;
 use protocol::batch::Header;
 
@@ -64,6 +64,8 @@ struct Model {
     durable: u64,
     epoch: u32,
     batches: Vec<Bytes>,
+    /// The epochs of deleted batches that are no longer in `batches`.
+    past: Vec<EpochStart>,
 }
 
 impl Model {
@@ -83,7 +85,7 @@ impl Model {
     }
 
     fn epochs(&self) -> EpochTable {
-        let mut table = EpochTable::new();
+        let mut table = EpochTable::after(&self.past, self.start);
         for header in self.batches.iter().map(Self::header) {
             table.assign(header.leader_epoch.expect("stamped"), header.base_offset);
         }
@@ -138,12 +140,13 @@ impl World {
             Do::Truncate(raw) => {
                 let to = spread(raw, self.model.start, self.model.end);
                 let now = self.log().truncate(to).expect("truncate");
-                if to < self.model.end {
+                let start = self.model.start;
+                let is_cut_below_start = |header: Header| header.base_offset < start && to < header.next_offset();
+                if self.model.batches.iter().map(Model::header).any(is_cut_below_start) {
+                    self.model.reset(start, self.model.epochs().inheritance(start));
+                } else if to < self.model.end {
                     self.model.truncate(to);
                     self.model.durable = self.model.end;
-                }
-                if self.model.end < self.model.start {
-                    self.model.reset(self.model.start);
                 }
                 assert_eq!(now, self.model.end);
             }
@@ -159,7 +162,7 @@ impl World {
             Do::Reset(raw) => {
                 let start = self.model.end + u64::from(raw);
                 self.log().reset(start).expect("reset");
-                self.model.reset(start);
+                self.model.reset(start, Vec::new());
             }
             Do::Roll => {
                 self.log().roll().expect("roll");
@@ -254,8 +257,8 @@ impl World {
 }
 
 impl Model {
-    fn reset(&mut self, start: u64) {
-        *self = Model { start, end: start, durable: start, epoch: self.epoch, batches: Vec::new() };
+    fn reset(&mut self, start: u64, past: Vec<EpochStart>) {
+        *self = Model { start, end: start, durable: start, epoch: self.epoch, batches: Vec::new(), past };
     }
 }
 
