@@ -20,8 +20,9 @@ use crate::storage::{Shortage, if_exists, read_up_to};
 /// The file name is part of the stored format. Releases that do not know the file ignore it.
 pub(super) const SNAPSHOT_FILE: &str = "note";
 
-/// The durable page with what the broker remembers of the records below the log start. Releases up to 0.3 leave it as it is when they
-/// give the log another history. That always changes the log's state, so [`Log::open`] removes the page if one of them has written that.
+/// The durable page with what the broker remembers of the records below the log start. Releases up to 0.3 keep it when they give the
+/// log another history. They rewrite the log's state at a reset and at the next flush, so [`Log::open`] removes the page if the state
+/// is theirs.
 pub const DELETED_PAGE: &str = "deleted";
 
 /// Stands between the name of a staged page and the number of the reset that it waits for.
@@ -119,7 +120,8 @@ impl Log {
         self.shared.guard_steps(result)
     }
 
-    /// See [`DELETED_PAGE`]. This has to be durable before the state is next written, which removes the evidence.
+    /// Removes the [`DELETED_PAGE`] and any staged page if an earlier release has written the log's state. The removal is synced, because
+    /// the next change of the state erases that evidence.
     pub(super) fn remove_outdated_pages(&mut self) -> Result<(), LogError> {
         if !std::mem::take(&mut self.shared.lock().state.is_of_earlier_release) {
             return Ok(());

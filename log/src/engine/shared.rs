@@ -409,6 +409,20 @@ mod tests {
     }
 
     #[test]
+    fn a_state_that_starts_above_0_shows_whether_an_earlier_release_has_written_it() {
+        let ours = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+        assert_eq!(DirState { start: 7, ..DirState::new() }.encode(), ours);
+        let is_earlier = |stored: &[u8]| DirState::decode(stored).expect("a state").is_of_earlier_release;
+        assert!(!is_earlier(&ours));
+        // Earlier releases end it after the epochs, after `forgotten`, or after `unfilled`.
+        for len in [5, 6, 10] {
+            let state = DirState::decode(&ours[..len]).expect("a state");
+            assert!(state.is_of_earlier_release, "{len} bytes");
+            assert!(is_earlier(&state.encode()), "a recovery may store it again before the pages are removed");
+        }
+    }
+
+    #[test]
     fn past_epochs_follow_what_older_versions_read() {
         let state = DirState { start: 7, past: vec![EpochStart { epoch: 2, start: 3 }], ..DirState::new() };
         let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3];

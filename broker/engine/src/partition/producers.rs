@@ -24,8 +24,8 @@ use broker_replica::transactions::Transactions;
 /// Version of the snapshot. A start ignores those that it does not know.
 const VERSION: u32 = 2;
 
-/// The same format, for a log that has inherited batches and has no epoch before its start. Releases up to 0.3 must not read that,
-/// because they would keep those batches under a leader of another history.
+/// The same format, for a log that remembers batches below its start but has no epoch there to compare. Releases up to 0.3 would keep
+/// those batches under a leader of another history. They treat this version as a torn snapshot, and read the log instead.
 const VERSION_WITH_INHERITANCE: u32 = 3;
 
 /// The snapshot version without transaction state, written for logs that have none.

@@ -591,7 +591,7 @@ impl Leadership {
                     ToFollower::Started { leader_epoch, from: s.log_end, high_watermark, log_start: log.start };
                 self.truncate_before_gap(s, own).unwrap_or(started)
             }
-            // The follower asks in order to compare deleted batches that have no epochs.
+            // The follower has no epochs for its deleted batches, and wants to compare them with this log's.
             None if s.log_end == u64::MAX => unconnected,
             None => ToFollower::Diverged { leader_epoch, epoch: None, end: log.end },
             Some(EpochEnd { epoch: Some(epoch), end }) if end >= log.start => {
