@@ -327,6 +327,8 @@ impl Reviews {
                 self.search_at = cut + 1;
                 self.keepers.push_front(Keeper::Window);
             }
+            // No cut is left to try. Expiry has not overtaken the pass, so beginning again would only keep it from the pins.
+            (Reviewed::NotKept, _) if matches!(review, Review::LoadLater(_)) => self.began_ms = None,
             (Reviewed::Sound(checked), _) => {
                 self.read_packs.extend(review.read_pack().filter(|_| review.keeper() == Some(&Keeper::Window)));
                 self.target.as_mut().expect("only a target has objects checked").add_named(*checked);
@@ -568,6 +570,17 @@ mod tests {
             reviews.findings[0].why.is_some()
         });
         assert_eq!(reported, [false, false, true, true]);
+    }
+
+    #[test]
+    fn a_pass_goes_on_to_the_pins_if_no_cut_since_a_topic_came_back_can_be_loaded() {
+        let target = Target { cut: 2, undeleted_in: Some(1), ..Target::new(Keeper::Window, Box::default(), 1..=2, 0) };
+        let mut reviews = Reviews { target: Some(target), list_at: Some(0), began_ms: Some(0), ..Reviews::default() };
+        assert_eq!(reviews.next_in_pass(Depth::Records, 0), Some(Review::LoadLater(2)));
+        let now = Now { mono: 0, wall: 0, has_lease: true };
+        reviews.take_of_pass(&Review::LoadLater(2), Reviewed::NotKept, Depth::Records, 0, now);
+        assert_eq!(reviews.next_in_pass(Depth::Records, 0), Some(Review::ListPins));
+        assert_eq!(reviews.completed_ms, None);
     }
 
     #[test]
