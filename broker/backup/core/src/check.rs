@@ -89,6 +89,8 @@ pub struct Checked {
     pub(crate) named: Vec<Object>,
     /// Those of a catalog.
     pub(crate) live_topics: Vec<TopicId>,
+    /// For each row that a cut adds, the first offset that a restore can read.
+    pub(crate) starts: Vec<(TopicPartition, u64)>,
     /// With what is wrong. A pack has only its damaged places.
     pub(crate) damaged: Option<(Object, String)>,
 }
@@ -148,11 +150,13 @@ pub(crate) async fn expect_history(archive: &Archive) -> Result<(), ArchiveError
 pub(crate) fn additions(stored: StoredCut) -> Checked {
     let number = stored.cut.number;
     let mut named = Vec::from_iter(stored.cut.catalog.map(|catalog| Object::Catalog(catalog, number)));
+    let mut starts = Vec::new();
     for of in &stored.cut.topics {
         let Ok(topic) = topic_id(&of.topic_id) else { continue };
         for row in &of.rows {
             let Some(copy) = &row.copy else { continue };
             let (at, end) = (TopicPartition { topic, partition: row.partition }, tail_base(copy));
+            starts.push((at, row.start.max(copy.first)));
             let index = copy.index.clone().filter(|_| end > row.start);
             named.extend(
                 index.map(|index| Object::Index { stretch: Stretch { at, index, end }, leads_to: Earlier::Pruned }),
@@ -160,7 +164,7 @@ pub(crate) fn additions(stored: StoredCut) -> Checked {
         }
     }
     named.extend(packs(places_of(stored.cut.topics), &Namer::Cut(number)));
-    Checked { bytes: stored.size + stored.spare_size, named, ..Checked::default() }
+    Checked { bytes: stored.size + stored.spare_size, named, starts, ..Checked::default() }
 }
 
 /// Whether the partition's newest index does not lead to the object, as after it was sealed anew. That may then have expired.

@@ -41,7 +41,7 @@ pub enum Review {
     Load(Keeper),
     /// While that fails for a pin: loads the cut that its witness names.
     LoadWitnessed(Keeper),
-    /// Loads a cut of the window in which a deleted topic is back.
+    /// Loads a cut of the window in which a deleted topic is back, or some of its deleted records.
     LoadUndeleted(u64),
     /// While a load fails for the window: tries this cut, or the window's first if that is later.
     LoadLater(u64),

@@ -2,7 +2,8 @@
 //!
 //! A pinned cut and the window's first one are checked like the newest, and each later one for what it adds. What `census` or `checks`
 //! point to goes first. Damage that cannot be mended at once is tried again ever less often, since its records may yet be uploaded again.
-//! No restore reads a deleted topic, so one that the first cut has as deleted is checked as of the cut in which it is back.
+//! No restore reads a deleted topic, so one that the first cut has as deleted is checked as of the cut in which it is back. So is
+//! one whose log start falls, as it does if a new leader learns of a deletion late.
 //!
 //! Invariants: damage is reported once it was found again while the newest cut needed no repair, and until it is mended or its cut is no
 //! longer kept. A pass that has left anything out does not count as having read the backup back. Reviews and `checks` share one rate.
@@ -36,8 +37,10 @@ struct Target {
     /// The first cut, and later that of the topics which have last come back, with only their rows.
     first: Box<State>,
     pass: Pass,
-    /// The topics that the passes have left out.
-    deleted: BTreeSet<TopicId>,
+    /// The topics that the passes have left out, or of which they have left out records that are back.
+    left_out: BTreeSet<TopicId>,
+    /// The log starts below which the passes have left records out.
+    starts: BTreeMap<TopicPartition, u64>,
     /// The cut in which one of those is back, until it or a later one is loaded, and the last cut that was tried.
     undeleted_in: Option<u64>,
     tried: u64,
@@ -53,6 +56,12 @@ struct Target {
     indexes: BTreeMap<TopicPartition, pb::ObjectRef>,
 }
 
+/// Those of the rows whose copies still have deleted records.
+fn log_starts(state: &State) -> impl Iterator<Item = (TopicPartition, u64)> {
+    let rows = state.rows().iter().filter(|(_, row)| row.copy.as_ref().is_some_and(|copy| copy.first < row.start));
+    rows.map(|(at, row)| (*at, row.start))
+}
+
 impl Target {
     fn new(keeper: Keeper, first: Box<State>, kept: RangeInclusive<u64>, seed: u64) -> Self {
         let (oldest, last) = kept.into_inner();
@@ -61,16 +70,32 @@ impl Target {
         pass.begin(&first, seed);
         let indexes = first.rows().iter().filter_map(|(at, row)| Some((*at, row.copy.as_ref()?.index.clone()?)));
         let (indexes, cut, catalog) = (indexes.collect(), first.head().number, first.head().catalog.clone());
-        let mut deleted: BTreeSet<TopicId> = first.rows().keys().map(|at| at.topic).collect();
-        deleted.retain(|id| first.topic(*id).is_some_and(|topic| topic.last_live_cut.is_some()));
-        let (undeleted_in, tried) = (None, 0);
-        Self { keeper, first, pass, deleted, undeleted_in, tried, cut, last, resume_at: 0, added, catalog, indexes }
+        let mut left_out: BTreeSet<TopicId> = first.rows().keys().map(|at| at.topic).collect();
+        left_out.retain(|id| first.topic(*id).is_some_and(|topic| topic.last_live_cut.is_some()));
+        let (starts, undeleted_in, tried) = (log_starts(&first).collect(), None, 0);
+        Self {
+            keeper,
+            first,
+            pass,
+            left_out,
+            starts,
+            undeleted_in,
+            tried,
+            cut,
+            last,
+            resume_at: 0,
+            added,
+            catalog,
+            indexes,
+        }
     }
 
     /// Begins a pass over the topics that are back in `cut`, whose state this is.
     fn add_undeleted(&mut self, mut state: Box<State>, seed: u64) {
-        let back: BTreeSet<TopicId> = state.live_topics().filter_map(|(id, _)| self.deleted.take(&id)).collect();
+        let back: BTreeSet<TopicId> = state.live_topics().filter_map(|(id, _)| self.left_out.take(&id)).collect();
         state.keep_rows_of(&back);
+        self.starts.retain(|at, _| !back.contains(&at.topic));
+        self.starts.extend(log_starts(&state));
         self.pass.begin(&state, seed);
         (self.first, self.undeleted_in) = (state, None);
     }
@@ -96,12 +121,18 @@ impl Target {
         Some(Review::check(keeper, cut, object, depth == Depth::Records))
     }
 
-    fn add_named(&mut self, Checked { named, live_topics, .. }: Checked) {
+    fn add_named(&mut self, Checked { named, live_topics, starts, .. }: Checked) {
         if self.cut == self.first.head().number {
             return self.pass.add_named(named);
         }
-        if live_topics.iter().any(|id| self.deleted.contains(id)) {
+        if live_topics.iter().any(|id| self.left_out.contains(id)) {
             self.undeleted_in = Some(self.cut);
+        }
+        for (at, start) in starts {
+            let has_fallen = self.keeper == Keeper::Window && self.starts.get(&at).is_some_and(|known| start < *known);
+            if has_fallen && self.left_out.insert(at.topic) {
+                self.undeleted_in = Some(self.cut);
+            }
         }
         for mut object in named {
             let is_needed = match (&self.keeper, &mut object) {

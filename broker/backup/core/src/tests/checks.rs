@@ -376,19 +376,46 @@ fn a_cut_that_is_kept_only_for_a_tail_of_the_full_cut_before_a_pin_is_mended() {
     assert_eq!(world.problems(&running), [""; 0]);
 }
 
-/// The topic is deleted in all cuts of the window.
-fn deleted() -> (World, Running) {
-    let (mut world, mut running) = backed_up();
-    let last_live = world.newest_cut();
-    delete(&mut world);
-    while block_on(world.archive.floor()).unwrap() <= last_live {
-        assert!(world.newest_cut() < last_live + 200, "the topic does not leave the window");
+/// Runs until the window has only cuts that are not written yet.
+fn expire_all_cuts(world: &mut World, running: &mut Running) {
+    let last = world.newest_cut();
+    while block_on(world.archive.floor()).unwrap() <= last {
+        assert!(world.newest_cut() < last + 200, "cut {last} does not leave the window");
         world.store.set_time(world.now.wall);
-        world.round(&mut running);
+        world.round(running);
         let expiry = Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None };
         block_on(world.archive.expire(&expiry, &|_| {})).unwrap();
     }
+}
+
+/// The topic is deleted in all cuts of the window.
+fn deleted() -> (World, Running) {
+    let (mut world, mut running) = backed_up();
+    delete(&mut world);
+    expire_all_cuts(&mut world, &mut running);
     (world, running)
+}
+
+#[test]
+fn records_below_the_start_of_the_first_cut_are_reviewed_if_a_new_leader_brings_them_back() {
+    let (mut world, mut running) = backed_up();
+    world.log(0).start = 40;
+    expire_all_cuts(&mut world, &mut running);
+    world.elect(0, false);
+    world.log(0).start = 0;
+    (0..2).for_each(|_| world.round(&mut running));
+    let (cut, newest) = (world.newest_cut(), world.copy(0).index.unwrap());
+    world.logs.0.values_mut().for_each(|log| log.start = log.end());
+    world.round(&mut running);
+
+    let oldest = block_on(world.archive.read_index(&newest)).unwrap().earlier.remove(0).index.unwrap();
+    let pack = block_on(world.archive.read_index(&oldest)).unwrap().places.remove(0).pack.unwrap();
+    let id: String = pack.id.iter().map(|byte| format!("{byte:02x}")).collect();
+    let name = names(&world, &id).remove(0);
+    zero(&world, &name);
+    world.run(&mut running, 4 * REVIEW_PAUSE_MS);
+    assert!(!unreadable(&world, cut).is_empty());
+    assert_eq!(world.problems(&running), [WINDOW]);
 }
 
 #[test]
