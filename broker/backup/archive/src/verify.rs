@@ -3,6 +3,8 @@
 //! It reads all cuts, catalogs, indexes and their stand-ins, and checks that offsets continue and that packs exist; if asked, it also reads every batch. Each
 //! finding names the records that are lost, and the cuts that need them. The pins of restores do not count, since they stay for a while
 //! after they were refused or have lapsed.
+//!
+//! A walk also comes by objects that no restore reads, and that the cluster therefore neither checks nor mends. Their damage is harmless.
 
 use crate::calls::concurrently;
 use crate::error::{ArchiveError, Result, tolerate};
@@ -15,7 +17,7 @@ use crate::rows::{copy_of, end_of, label, rows_of, stored_offset, tail_base, top
 use crate::tails::Need;
 use crate::walk::{Amount, CutStep, IndexStep, OnProgress, Step, Subject, Walk};
 use bytes::Bytes;
-use futures_util::future::FutureExt;
+use futures_util::future::{self, FutureExt};
 use futures_util::stream::{BoxStream, StreamExt};
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::rpc::pb::backup::v1::CutLabel;
@@ -31,6 +33,8 @@ pub struct Verified {
     pub objects: u64,
     pub bytes: u64,
     pub damage: Vec<Damage>,
+    /// Damage that hurts no restore, and that the cluster does not look for.
+    pub harmless: Vec<Damage>,
     /// Findings that are not listed, because there are too many.
     pub omitted: u64,
     /// About maps, whose loss costs only time.
@@ -66,7 +70,7 @@ impl Archive {
         for pinning in self.pinnings().await? {
             pinned.extend(pinning.lasting_cuts());
             if let Some(damage) = self.replacement(&pinning).await?
-                && let Some(finding) = findings.add(damage, None)
+                && let Some(finding) = findings.add(damage, None, Weight::Damage)
             {
                 findings.listed[finding].lost_cut = self.leading_cut(&pinning).await?;
             }
@@ -93,15 +97,15 @@ impl Archive {
             Verifier { archive: self, read_data, progress, floor, cuts, checked: Amount::default(), findings };
         for cut in pinned.into_iter().take_while(|cut| *cut < floor) {
             let (needed, damage) = self.cuts_of_pin(cut, newest).await?;
-            verifier.check(needed.clone()).await?;
+            verifier.check(needed.clone(), cut).await?;
             self.confirm_damage(needed, newest, damage).await?;
         }
-        let (oldest, newest) = if cuts > 0 { verifier.check(floor..=newest).await? } else { (None, None) };
+        let (oldest, newest) = if cuts > 0 { verifier.check(floor..=newest, newest).await? } else { (None, None) };
         let Verifier { checked, findings, .. } = verifier;
+        let (damage, harmless, omitted) = (findings.of(Weight::Damage), findings.harmless(), findings.omitted);
         if !findings.listed.is_empty() && self.floor().await? != floor {
             return Err(ArchiveError::Conflict("cuts have expired while they were verified; verify again".to_owned()));
         }
-        let Findings { listed: damage, omitted, .. } = findings;
         let warnings = match newest {
             Some(newest) => self
                 .map_warnings(newest.number)
@@ -109,7 +113,8 @@ impl Archive {
                 .unwrap_or_else(|error| vec![format!("the maps cannot be checked: {error}")]),
             None => Vec::new(),
         };
-        Ok(Verified { oldest, newest, cuts, objects: checked.objects, bytes: checked.bytes, damage, omitted, warnings })
+        let Amount { objects, bytes } = checked;
+        Ok(Verified { oldest, newest, cuts, objects, bytes, damage, harmless, omitted, warnings })
     }
 
     /// Whether the store has every object that a cut below the floor needs.
@@ -122,8 +127,8 @@ impl Archive {
         let (checked, findings) = (Amount::default(), Findings::default());
         let mut verifier =
             Verifier { archive: self, read_data: false, progress: &|_| {}, floor, cuts: 0, checked, findings };
-        verifier.check(needed).await?;
-        Ok(verifier.findings.listed.is_empty())
+        verifier.check(needed, cut).await?;
+        Ok(verifier.findings.omitted == 0 && verifier.findings.weights.iter().all(|weight| *weight == Weight::Nothing))
     }
 }
 
@@ -164,9 +169,9 @@ struct Flaws {
 }
 
 impl Verifier<'_> {
-    /// Returns the first and the last cut that could be read.
-    async fn check(&mut self, cuts: RangeInclusive<u64>) -> Result<(Option<CutLabel>, Option<CutLabel>)> {
-        let mut harm = Harm { first: *cuts.start(), ..Harm::default() };
+    /// Cuts after `upto` only complete that one. Returns the first and the last of the others that could be read.
+    async fn check(&mut self, cuts: RangeInclusive<u64>, upto: u64) -> Result<(Option<CutLabel>, Option<CutLabel>)> {
+        let mut harm = Harm { first: *cuts.start(), upto, ..Harm::default() };
         let mut walk = Walk::begin(self.archive, cuts, 0).await?;
         loop {
             let steps = walk.next_steps().await?;
@@ -174,42 +179,46 @@ impl Verifier<'_> {
                 break;
             }
             let mut flaws = self.check_packs(&steps).await?;
-            flaws.others.drain(..).for_each(|flaw| self.findings.add_alone(flaw));
-            self.check_stand_ins(&steps).await?;
-            for (number, step) in steps.iter().enumerate().filter(|(_, step)| step.is_needed()) {
+            for flaw in flaws.others.drain(..) {
+                self.findings.add(flaw, None, Weight::Harmless);
+            }
+            let stand_ins: Vec<Result<Option<ArchiveError>>> = stand_in_flaws(self.archive, &steps).collect().await;
+            for (number, (step, of_stand_in)) in steps.iter().zip(stand_ins).enumerate() {
+                let (weight, of_stand_in) = (harm.weight_of(step), of_stand_in?);
                 let stretch = match &step.subject {
                     Subject::Index(index) => Some(&index.sealed.index.id),
                     Subject::Cut(_) => None,
                 };
                 for (position, need) in step.needs.iter().enumerate() {
                     if let Some(damage) = flaws.of_needs.remove(&(number, position)).or(need.place.clone().err()) {
-                        harm.lose(need, stretch, damage, &mut self.findings);
+                        harm.lose(need, stretch, damage, weight, &mut self.findings);
                     }
                 }
                 match &step.subject {
                     Subject::Index(index) => {
                         self.checked.count(0);
-                        index.flaw.iter().for_each(|flaw| self.findings.add_alone(flaw.clone()));
-                        harm.pass_index(index, &mut self.findings);
+                        harm.pass_index(index, of_stand_in, weight, &mut self.findings);
                     }
-                    Subject::Cut(cut) => self.check_cut(cut, &mut harm).await?,
+                    Subject::Cut(cut) => self.check_cut(cut, of_stand_in, &mut harm).await?,
                 }
             }
             let done = harm.last.map_or(0, |last| (last.number + 1).saturating_sub(self.floor));
             (self.progress)(self.checked.progress(done, self.cuts));
         }
-        harm.finish(&mut self.findings);
+        harm.name_topics(&mut self.findings);
         Ok((harm.oldest, harm.last))
     }
 
-    async fn check_cut(&mut self, step: &CutStep, harm: &mut Harm) -> Result<()> {
+    async fn check_cut(&mut self, step: &CutStep, of_stand_in: Option<ArchiveError>, harm: &mut Harm) -> Result<()> {
         self.checked.count(step.link.cut.as_ref().map_or(0, |stored| stored.size + stored.spare_size));
         step.link.flaw.iter().for_each(|flaw| self.findings.add_alone(flaw.clone()));
         let catalog = match &step.catalog {
             Some(reference) => {
                 let read = tolerate(self.archive.read_message(Kind::Catalog, reference).await)?;
                 Some(read.map(|(catalog, flaw)| {
-                    flaw.into_iter().for_each(|flaw| self.findings.add_alone(flaw));
+                    for flaw in of_stand_in.into_iter().chain(flaw) {
+                        self.findings.add(flaw, None, harm.weight_of_catalog(step));
+                    }
                     catalog
                 }))
             }
@@ -217,14 +226,6 @@ impl Verifier<'_> {
         };
         self.checked.objects += u64::from(catalog.is_some());
         harm.pass_cut(step, catalog, &mut self.findings);
-        Ok(())
-    }
-
-    async fn check_stand_ins(&mut self, steps: &[Step]) -> Result<()> {
-        let mut flaws = stand_in_flaws(self.archive, steps);
-        while let Some(flaw) = flaws.next().await {
-            flaw?.into_iter().for_each(|flaw| self.findings.add_alone(flaw));
-        }
         Ok(())
     }
 
@@ -240,12 +241,17 @@ impl Verifier<'_> {
     }
 }
 
+/// One outcome for each step.
 fn stand_in_flaws<'a>(archive: &'a Archive, steps: &'a [Step]) -> BoxStream<'a, Result<Option<ArchiveError>>> {
-    let originals = steps.iter().filter(|step| step.is_needed()).filter_map(|step| match &step.subject {
+    let originals = steps.iter().map(|step| match &step.subject {
         Subject::Index(index) => Some(&index.sealed.index),
         Subject::Cut(cut) => cut.catalog.as_ref(),
     });
-    concurrently(originals.map(|original| archive.stand_in_flaw(original).boxed()).collect(), CALLS_IN_FLIGHT)
+    let reads = originals.map(|original| match original {
+        Some(original) => archive.stand_in_flaw(original).boxed(),
+        None => future::ready(Ok(None)).boxed(),
+    });
+    concurrently(reads.collect(), CALLS_IN_FLIGHT)
 }
 
 /// The needs that lie in one pack, each with the number of its step and its own.
@@ -253,7 +259,7 @@ type NeedsOfPack<'a> = Vec<((usize, usize), &'a Need)>;
 
 fn check_packs<'a>(archive: &'a Archive, steps: &'a [Step], read_data: bool) -> BoxStream<'a, Result<(u64, Flaws)>> {
     let mut packs: BTreeMap<(u64, &[u8], u64), (&pb::ObjectRef, NeedsOfPack<'a>)> = BTreeMap::new();
-    for (number, step) in steps.iter().enumerate().filter(|(_, step)| step.is_needed()) {
+    for (number, step) in steps.iter().enumerate() {
         for (position, need) in step.needs.iter().enumerate() {
             if let Some(pack) = need.pack() {
                 let key = (pack.round, &pack.id[..], pack.key_id);
@@ -310,30 +316,54 @@ async fn check_pack<'a>(
     Ok((size, flaws))
 }
 
+/// What a finding counts as, unless a cut turns out to need its object. That makes it damage.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Weight {
+    Damage,
+    Harmless,
+    /// A stretch below the log start may be missing from a sound backup.
+    Nothing,
+}
+
 #[derive(Default)]
 struct Findings {
     listed: Vec<Damage>,
+    /// One for each of those.
+    weights: Vec<Weight>,
     omitted: u64,
 }
 
 impl Findings {
     /// Returns its number, if it is listed.
-    fn add(&mut self, damage: ArchiveError, records: Option<LostRecords>) -> Option<usize> {
+    fn add(&mut self, damage: ArchiveError, records: Option<LostRecords>, weight: Weight) -> Option<usize> {
         if self.listed.len() >= FINDINGS_MAX {
             self.omitted += 1;
             return None;
         }
         let (object, reason) = damage.into_object_and_reason();
         self.listed.push(Damage { object, reason, records, cuts: None, lost_cut: None });
+        self.weights.push(weight);
         Some(self.listed.len() - 1)
     }
 
     fn add_alone(&mut self, damage: ArchiveError) {
-        self.add(damage, None);
+        self.add(damage, None, Weight::Damage);
+    }
+
+    fn of(&self, weight: Weight) -> Vec<Damage> {
+        let found = self.listed.iter().zip(&self.weights).filter(|(_, own)| **own == weight);
+        found.map(|(finding, _)| finding.clone()).collect()
+    }
+
+    /// Without the objects that do harm elsewhere.
+    fn harmless(&self) -> Vec<Damage> {
+        let harmful: BTreeSet<String> = self.of(Weight::Damage).into_iter().map(|finding| finding.object).collect();
+        self.of(Weight::Harmless).into_iter().filter(|finding| !harmful.contains(&finding.object)).collect()
     }
 
     /// Notes that a cut is affected, and all between it and those that were noted before.
     fn affect(&mut self, finding: usize, cut: CutLabel) {
+        self.weights[finding] = Weight::Damage;
         let cuts = &mut self.listed[finding].cuts;
         let (first, last) = cuts.unwrap_or((cut, cut));
         let first = if cut.number < first.number { cut } else { first };
@@ -341,7 +371,7 @@ impl Findings {
     }
 }
 
-/// Lost records that cuts may still need.
+/// Records that a copy still has, and that are lost or have only one intact index left.
 struct Loss {
     finding: usize,
     offsets: Range<u64>,
@@ -349,16 +379,21 @@ struct Loss {
     stretch: Option<Bytes>,
     /// That of the first row which has them. None until that is read.
     generation: Option<u64>,
+    /// Whether some are at or above the start of the last row. That may fall again after a change of leaders.
+    is_in_log: bool,
 }
 
 /// Follows the cuts of one walk, to tell which of them each finding affects.
 #[derive(Default)]
 struct Harm {
-    /// Earlier cuts are not asked about.
+    /// Earlier and later cuts are not asked about.
     first: u64,
+    upto: u64,
     oldest: Option<CutLabel>,
     last: Option<CutLabel>,
     topics: BTreeMap<TopicId, String>,
+    /// No restore reads these until they are back.
+    deleted: BTreeSet<TopicId>,
     losses: BTreeMap<TopicPartition, Vec<Loss>>,
     /// Findings that affect every cut until the next full one.
     broken_cuts: Vec<usize>,
@@ -368,7 +403,34 @@ struct Harm {
 }
 
 impl Harm {
-    fn lose(&mut self, need: &Need, stretch: Option<&Bytes>, damage: ArchiveError, findings: &mut Findings) {
+    /// The cluster checks all that the cuts after the window's first add, whether or not a restore reads it.
+    fn weight_of(&self, step: &Step) -> Weight {
+        match self.last {
+            _ if !step.is_needed() => Weight::Nothing,
+            Some(last) if last.number < self.upto => Weight::Damage,
+            _ => Weight::Harmless,
+        }
+    }
+
+    fn weight_of_catalog(&self, step: &CutStep) -> Weight {
+        if *step.link.numbers.start() <= self.upto { Weight::Damage } else { Weight::Harmless }
+    }
+
+    /// The first cut that has been asked about, from this one on.
+    fn asked_since(&self, cut: CutLabel) -> Option<CutLabel> {
+        self.oldest.map(|oldest| if cut.number < oldest.number { oldest } else { cut })
+    }
+
+    fn lose(
+        &mut self,
+        need: &Need,
+        stretch: Option<&Bytes>,
+        damage: ArchiveError,
+        weight: Weight,
+        findings: &mut Findings,
+    ) {
+        // A cut that does not say where its records are is damaged itself.
+        let weight = if stretch.is_none() && need.place.is_err() { Weight::Damage } else { weight };
         let (at, offsets) = (need.at, need.offsets.clone());
         let max_timestamp = need.place.as_ref().ok().map(|place| place.max_timestamp);
         let losses = self.losses.entry(at).or_default();
@@ -384,25 +446,36 @@ impl Harm {
             return;
         }
         let records = LostRecords { topic: at.topic.to_string(), at, offsets: offsets.clone(), max_timestamp };
-        if let Some(finding) = findings.add(damage, Some(records)) {
-            losses.push(Loss { finding, offsets, stretch: stretch.cloned(), generation: None });
+        if let Some(finding) = findings.add(damage, Some(records), weight) {
+            losses.push(Loss { finding, offsets, stretch: stretch.cloned(), generation: None, is_in_log: false });
         }
     }
 
-    fn pass_index(&mut self, step: &IndexStep, findings: &mut Findings) {
+    fn pass_index(
+        &mut self,
+        step: &IndexStep,
+        of_stand_in: Option<ArchiveError>,
+        weight: Weight,
+        findings: &mut Findings,
+    ) {
         let (at, id) = (step.sealed.at, &step.sealed.index.id);
+        for flaw in of_stand_in.into_iter().chain(step.flaw.clone()) {
+            let Some(finding) = findings.add(flaw, None, weight) else { continue };
+            let (offsets, stretch) = (step.sealed.offsets.clone(), Some(id.clone()));
+            self.losses.entry(at).or_default().push(Loss {
+                finding,
+                offsets,
+                stretch,
+                generation: None,
+                is_in_log: false,
+            });
+        }
         if let Some(damage) = &step.damage {
             let need = Need { at, offsets: step.sealed.offsets.clone(), place: Err(damage.clone()) };
-            self.lose(&need, Some(id), damage.clone(), findings);
+            self.lose(&need, Some(id), damage.clone(), weight, findings);
         }
         let (Some(earlier), Some(losses)) = (&step.earlier, self.losses.get_mut(&at)) else { return };
-        losses.retain(|loss| {
-            let is_replaced = loss.stretch.as_ref().is_some_and(|stretch| stretch != id && !earlier.contains(stretch));
-            if let Some(last) = self.last.filter(|_| is_replaced && loss.generation.is_some()) {
-                findings.affect(loss.finding, last);
-            }
-            !is_replaced
-        });
+        losses.retain(|loss| loss.stretch.as_ref().is_none_or(|stretch| stretch == id || earlier.contains(stretch)));
     }
 
     fn pass_cut(&mut self, step: &CutStep, catalog: Option<Result<pb::Catalog>>, findings: &mut Findings) {
@@ -417,49 +490,66 @@ impl Harm {
         }
         match catalog {
             Some(Ok(catalog)) => {
+                let deleted = catalog.topics.iter().filter(|topic| topic.last_live_cut.is_some());
+                self.deleted = deleted.filter_map(|topic| topic_id(&topic.id)).collect();
                 self.topics
                     .extend(catalog.topics.into_iter().filter_map(|topic| Some((topic_id(&topic.id)?, topic.name))));
                 self.broken_catalog = None;
             }
             Some(Err(damage)) => {
                 // The cuts after it cannot be loaded either, until one is full.
-                self.broken_catalog = findings.add(damage, None);
+                self.broken_catalog = findings.add(damage, None, self.weight_of_catalog(step));
+                self.deleted.clear();
             }
             None => {}
         }
         self.broken_cuts.extend(self.broken_catalog.filter(|finding| !self.broken_cuts.contains(finding)));
-        if last >= self.first {
+        let is_asked = last >= self.first && first <= self.upto;
+        if is_asked {
             for &finding in &self.broken_cuts {
                 findings.affect(finding, CutLabel { number: first.max(self.first), time_ms });
-                findings.affect(finding, CutLabel { number: last, time_ms });
+                findings.affect(finding, CutLabel { number: last.min(self.upto), time_ms });
             }
         }
         let Ok(stored) = &step.link.cut else { return };
         if !step.is_past {
             self.pass_rows(&stored.cut, findings);
         }
-        if first >= self.first {
+        if is_asked {
             self.last = Some(label(&stored.cut));
             self.oldest = self.oldest.or(self.last);
+            self.note_needs(label(&stored.cut), findings);
+        }
+    }
+
+    /// Notes which losses a restore of this cut meets.
+    fn note_needs(&self, cut: CutLabel, findings: &mut Findings) {
+        let live = self.losses.iter().filter(|(at, _)| !self.deleted.contains(&at.topic));
+        for loss in live.flat_map(|(_, losses)| losses).filter(|loss| loss.is_in_log) {
+            if findings.listed[loss.finding].records.is_some() {
+                findings.affect(loss.finding, cut);
+            } else {
+                findings.weights[loss.finding] = Weight::Damage;
+            }
         }
     }
 
     fn break_cuts(&mut self, numbers: &RangeInclusive<u64>, damage: &ArchiveError, findings: &mut Findings) {
-        let Some(finding) = findings.add(damage.clone(), None) else { return };
+        let Some(finding) = findings.add(damage.clone(), None, Weight::Damage) else { return };
         if numbers.end() > numbers.start() {
             findings.listed[finding].reason = format!("it is missing, and so are the cuts up to {}", numbers.end());
         }
         // Earlier cuts that waited for uploads cannot be shown to be complete any more.
         for (_, cut) in std::mem::take(&mut self.unstored).into_values().flatten() {
-            findings.affect(finding, cut);
+            self.asked_since(cut).into_iter().for_each(|cut| findings.affect(finding, cut));
         }
         self.broken_cuts.push(finding);
     }
 
     fn pass_rows(&mut self, cut: &pb::Cut, findings: &mut Findings) {
-        let now = Some(label(cut)).filter(|cut| cut.number >= self.first);
+        let now = Some(label(cut)).filter(|cut| cut.number <= self.upto);
         for (at, row) in rows_of(cut) {
-            self.judge_losses(at, Some(row), now, findings);
+            self.judge_losses(at, Some(row), findings);
             let (end, stored) = (end_of(row), stored_offset(copy_of(row)));
             let mut ends = self.unstored.remove(&at).unwrap_or_default();
             ends.retain(|(end, _)| *end > stored);
@@ -478,43 +568,30 @@ impl Harm {
             let present: BTreeSet<TopicPartition> = rows_of(cut).map(|(at, _)| at).collect();
             self.unstored.retain(|at, _| present.contains(at));
             let gone: Vec<TopicPartition> = self.losses.keys().filter(|at| !present.contains(at)).copied().collect();
-            gone.into_iter().for_each(|at| self.judge_losses(at, None, now, findings));
+            gone.into_iter().for_each(|at| self.judge_losses(at, None, findings));
         }
     }
 
-    /// Notes which lost records the row needs, and forgets the others.
-    fn judge_losses(
-        &mut self,
-        at: TopicPartition,
-        row: Option<&pb::Row>,
-        now: Option<CutLabel>,
-        findings: &mut Findings,
-    ) {
+    /// Notes the earlier cuts that new losses were to complete, and forgets those that the row's copy no longer has.
+    fn judge_losses(&mut self, at: TopicPartition, row: Option<&pb::Row>, findings: &mut Findings) {
         let Some(mut losses) = self.losses.remove(&at) else { return };
         losses.retain_mut(|loss| {
-            let is_needed = row.is_some_and(|row| loss.is_needed_by(row));
-            let earlier = if loss.generation.is_some() {
-                self.last
-            } else {
-                let ends = self.unstored.get(&at).filter(|_| loss.stretch.is_none());
-                ends.and_then(|ends| ends.iter().find(|(end, _)| *end > loss.offsets.start)).map(|(_, cut)| *cut)
-            };
-            let latest = if is_needed { now } else { earlier.and(self.last) };
-            earlier.into_iter().chain(latest).for_each(|cut| findings.affect(loss.finding, cut));
-            loss.generation = loss.generation.or(row.map(|row| copy_of(row).generation));
-            is_needed
+            let ends = self.unstored.get(&at).filter(|_| loss.generation.is_none() && loss.stretch.is_none());
+            let waiting = ends.and_then(|ends| ends.iter().find(|(end, _)| *end > loss.offsets.start));
+            if let Some(first) = waiting.and_then(|(_, cut)| self.asked_since(*cut)) {
+                self.last.into_iter().chain([first]).for_each(|cut| findings.affect(loss.finding, cut));
+            }
+            let Some(row) = row.filter(|row| loss.is_in(copy_of(row))) else { return false };
+            loss.generation = loss.generation.or(Some(copy_of(row).generation));
+            loss.is_in_log = loss.offsets.end > row.start;
+            true
         });
         if !losses.is_empty() {
             self.losses.insert(at, losses);
         }
     }
 
-    fn finish(&self, findings: &mut Findings) {
-        for loss in self.losses.values().flatten() {
-            if let Some(last) = self.last {
-                findings.affect(loss.finding, last);
-            }
-        }
+    fn name_topics(&self, findings: &mut Findings) {
         for records in findings.listed.iter_mut().filter_map(|damage| damage.records.as_mut()) {
             if let Some(name) = self.topics.get(&records.at.topic) {
                 records.topic.clone_from(name);
@@ -524,12 +601,11 @@ impl Harm {
 }
 
 impl Loss {
-    fn is_needed_by(&self, row: &pb::Row) -> bool {
-        let copy = copy_of(row);
+    fn is_in(&self, copy: &pb::Copy) -> bool {
         let is_in_copy = match self.stretch {
             Some(_) => copy.index.is_some(),
             None => self.offsets.end > tail_base(copy) && self.generation.is_none_or(|own| own == copy.generation),
         };
-        is_in_copy && self.offsets.end > row.start.max(copy.first)
+        is_in_copy && self.offsets.end > copy.first
     }
 }

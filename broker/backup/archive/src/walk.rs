@@ -61,7 +61,7 @@ pub(crate) struct Sealed {
 }
 
 impl Sealed {
-    /// A stretch below the log start is kept while an index lists it, but no cut misses it.
+    /// A stretch below the log start is kept while an index lists it, but only a later cut whose start has fallen misses it.
     pub(crate) fn is_needed(&self) -> bool {
         self.offsets.end > self.log_start
     }
@@ -329,7 +329,7 @@ fn read_indexes<'a>(archive: &'a Archive, stretches: &'a [Sealed]) -> BoxStream<
 }
 
 impl Step {
-    /// False for a stretch that no cut misses.
+    /// False for a stretch below the log start of the first cut that lists it.
     pub(crate) fn is_needed(&self) -> bool {
         match &self.subject {
             Subject::Index(step) => step.sealed.is_needed(),

@@ -174,16 +174,6 @@ fn damage_in(view: &Archive) -> Result<Verified, String> {
     block_on(view.verify(true, &|_| {})).map_err(|error| LAW.broken(format!("verify fails: {error}")))
 }
 
-/// Whether this is a catalog from before the window that neither its first cut nor a pinned one names. It belongs to a cut that only
-/// completes a pinned one.
-fn is_idle_catalog(view: &Archive, object: &str) -> bool {
-    let Some(round) = round_of(object).filter(|_| object.contains("/catalogs/")) else { return false };
-    let (Ok(floor), Ok(pins)) = (block_on(view.floor()), block_on(view.pins())) else { return false };
-    let names_another =
-        |cut| block_on(view.read_cut(cut)).is_ok_and(|it| it.cut.catalog.is_some_and(|named| named.round != round));
-    round < floor && pins.iter().map(|it| it.pin.cut).chain([floor]).all(names_another)
-}
-
 /// Damage that the cluster has yet to mend or, if it cannot, to report. Or a report that it has yet to withdraw.
 fn open_damage(view: &Archive, laws: &BackupLaws, reported: Reported) -> Result<Option<String>, String> {
     let verified = damage_in(view)?;
@@ -195,13 +185,13 @@ fn open_damage(view: &Archive, laws: &BackupLaws, reported: Reported) -> Result<
     };
     let is_settled = |damage: &Damage| {
         let is_lost = lacks_spare(damage) || damage.records.as_ref().is_some_and(|lost| laws.may_be_gone(lost));
-        let is_unneeded =
-            damage.cuts.is_none() && (damage.object.contains("/packs/") || is_idle_catalog(view, &damage.object));
+        let is_unneeded = damage.cuts.is_none() && damage.object.contains("/packs/");
         let hurts_window = damage.cuts.is_some_and(|(_, last)| last.number >= floor);
         let is_reported = reported.window || (reported.pin && !hurts_window);
         is_unneeded || (is_lost && is_reported) || (is_of_pin(damage) && reported.pin)
     };
-    if (reported.pin && verified.damage.is_empty()) || (reported.window && verified.damage.iter().all(is_of_pin)) {
+    let found = [&verified.damage[..], &verified.harmless[..]].concat();
+    if (reported.pin && found.is_empty()) || (reported.window && found.iter().all(is_of_pin)) {
         return Ok(Some("the archivist reports damage, and there is none".to_owned()));
     }
     Ok(verified

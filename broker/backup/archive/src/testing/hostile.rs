@@ -118,7 +118,8 @@ impl Specimen {
     fn read_everything(&self, store: Arc<MemoryStore>, is_genuine: bool) -> bool {
         let opened = Archive::open(store, keys(1), TestHost::new(2), self.scribe.archive.id());
         let Ok(archive) = block_on(opened) else { return false };
-        let is_sound = block_on(archive.verify(true, &|_| {})).is_ok_and(|verified| verified.damage.is_empty());
+        let is_sound = block_on(archive.verify(true, &|_| {}))
+            .is_ok_and(|found| found.damage.is_empty() && found.harmless.is_empty());
         self.restore(&archive, Moment::Latest, is_genuine).ok();
         self.restore(&archive, Moment::Time(2000), is_genuine).ok();
         block_on(archive.summary()).ok();

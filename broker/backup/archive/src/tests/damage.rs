@@ -1,8 +1,8 @@
 //! Damage to each object in turn: what `verify` says about it, and what restores do.
 
 use super::*;
-use crate::LostRecords;
 use crate::testing::batch;
+use crate::{LostRecords, Verified};
 
 /// Cuts 1, 5 and 9 are full. Cut 3 is completed by cut 4.
 fn story() -> Story {
@@ -77,17 +77,55 @@ fn whichever_object_is_damaged_or_removed_verify_names_exactly_the_cuts_that_can
                     continue;
                 }
             };
-            let findings = verify(&archive, true);
-            assert!(
-                !findings.is_empty() && findings.iter().all(|damage| damage.object == name),
-                "{what}: {findings:#?}"
-            );
+            let Verified { damage: findings, harmless, .. } = block_on(archive.verify(true, &|_| {})).unwrap();
+            let all = [&findings[..], &harmless[..]].concat();
+            assert!(!all.is_empty() && all.iter().all(|damage| damage.object == name), "{what}: {all:#?}");
+            assert!(harmless.is_empty() || name.contains("/packs/"), "{what}: {harmless:#?}");
             if way == "removed" {
                 assert_eq!(verify(&archive, false), findings, "{what}");
             }
             compare(&story, &archive, &findings, &what);
         }
     }
+}
+
+#[test]
+fn after_an_expiry_a_lost_object_counts_only_if_a_kept_cut_cannot_be_restored() {
+    // Cut 13 is full. Cut 15 completes cut 14, and has a seal and a catalog that no cut of the window has.
+    for pinned in [14, 16] {
+        let mut story = Story::long(14);
+        for (topic, name, cuts) in [(3, "late", 2), (4, "later", 24)] {
+            story.scribe.create_topic(topic, name, 1);
+            story.go_on(cuts);
+        }
+        story.pin("kept", pinned, 0);
+        let (floor, mut harmless) = (expire(&story.scribe.archive, 10_000).unwrap().floor, 0);
+        for name in ["/packs/", "/indexes/", "/catalogs/"].map(|folder| story.names(folder)).concat() {
+            let (store, archive) = story.fork();
+            store.remove(&name);
+            let is_needed = (floor..=40).chain([pinned]).any(|cut| restore(&archive, cut, false).is_err());
+            let found = block_on(archive.verify(false, &|_| {})).unwrap();
+            assert_eq!(found.damage.is_empty(), !is_needed, "{name} with cut {pinned}: {found:#?}");
+            harmless += found.harmless.len();
+        }
+        assert!(harmless > 0, "cut {pinned}");
+    }
+}
+
+#[test]
+fn a_pinned_cut_needs_the_upload_that_completes_a_row_of_an_earlier_cut() {
+    let (mut story, at) = (Story::new(true), partition(2, 0));
+    story.scribe.produce(at, 3);
+    (0..2).for_each(|_| story.cut(false));
+    story.scribe.upload();
+    story.scribe.row(at).start = 3;
+    story.go_on(38);
+    story.pin("kept", 2, 0);
+    expire(&story.scribe.archive, 10_000).unwrap();
+    story.names("/packs/000000/000/000000000003-").iter().for_each(|name| story.scribe.store.remove(name));
+    let damage = verify(&story.scribe.archive, false);
+    let own = damage.iter().find(|damage| damage.records.as_ref().is_some_and(|lost| lost.at == at)).unwrap();
+    assert!(affects(own, 2) && !affects(own, 3), "{damage:#?}");
 }
 
 #[test]

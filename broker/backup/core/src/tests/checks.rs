@@ -416,6 +416,7 @@ fn records_below_the_start_of_the_first_cut_are_reviewed_if_a_new_leader_brings_
     world.run(&mut running, 4 * REVIEW_PAUSE_MS);
     assert!(!unreadable(&world, cut).is_empty());
     assert_eq!(world.problems(&running), [WINDOW]);
+    assert!(damaged_objects(&world).contains(&name));
 }
 
 #[test]
@@ -426,6 +427,7 @@ fn what_a_deleted_topic_had_before_the_window_is_reviewed_as_far_as_a_cut_after_
         zero(&world, &name);
         world.run(&mut running, 3 * REVIEW_PAUSE_MS);
         assert!(!world.problems(&running).contains(&WINDOW.to_owned()), "no cut needs {name} yet");
+        assert_eq!(damaged_objects(&world), [""; 0]);
 
         // It comes back without its first stretch, and then retention deletes the rest.
         let (mut world, mut running) = deleted();
@@ -439,6 +441,7 @@ fn what_a_deleted_topic_had_before_the_window_is_reviewed_as_far_as_a_cut_after_
         world.run(&mut running, 4 * REVIEW_PAUSE_MS);
         let is_needed = !unreadable(&world, cut).is_empty();
         assert_eq!(world.problems(&running), Vec::from_iter(is_needed.then_some(WINDOW)), "{name}");
+        assert_eq!(damaged_objects(&world).contains(&name), is_needed, "{name}");
         needs.push(is_needed);
     }
     assert!(needs.contains(&true) && needs.contains(&false));

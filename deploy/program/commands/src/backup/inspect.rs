@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use store::Opened;
 use transport::clock::wall_ms;
 
-const VERIFY_HELP: &str = "Exits with 3 if anything is damaged or missing, or the newest cut is older than --max-age, and with 4 if the store holds no backup, or a history has no cut.";
+const VERIFY_HELP: &str = "Exits with 3 if anything that a kept cut relies on is damaged or missing, or the newest cut is older than --max-age, and with 4 if the store holds no backup, or a history has no cut.";
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -162,6 +162,7 @@ async fn check(opened: &Opened, id: HistoryId, arguments: &Verify) -> Result<Fin
         (0, _, false) => (Exit::Ok, "no damage; the records themselves are checked only with --read-data".to_owned()),
         _ => (Exit::ConditionFalse, format!("DAMAGED: {}", counted(count, "finding"))),
     };
+    let warnings: Vec<String> = found.harmless.iter().map(harmless_text).chain(found.warnings).collect();
     let json = json!({
         "sound": exit == Exit::Ok,
         "read_data": read_data,
@@ -172,7 +173,7 @@ async fn check(opened: &Opened, id: HistoryId, arguments: &Verify) -> Result<Fin
         "bytes": found.bytes,
         "damage": found.damage.iter().map(damage_json).collect::<Value>(),
         "omitted_damage": found.omitted,
-        "warnings": found.warnings,
+        "warnings": warnings,
     });
     let (cuts, objects) = (counted(found.cuts, "cut"), counted(found.objects, "object"));
     let mut text = facts(&[
@@ -181,7 +182,7 @@ async fn check(opened: &Opened, id: HistoryId, arguments: &Verify) -> Result<Fin
         ("checked", format!("{cuts}, {objects}, {}", size(found.bytes))),
         ("result", verdict),
     ]);
-    text.extend(found.warnings.iter().map(|warning| format!("\nwarning: {warning}\n")));
+    text.extend(warnings.iter().map(|warning| format!("\nwarning: {warning}\n")));
     text.extend(found.damage.iter().map(damage_text));
     text.extend((found.omitted > 0).then(|| format!("\nand {} more\n", found.omitted)));
     Ok(Finding { json, text, exit })
@@ -206,6 +207,14 @@ fn damage_json(damage: &Damage) -> Value {
         "last_cut": last,
         "lost_cut": damage.lost_cut,
     })
+}
+
+fn harmless_text(damage: &Damage) -> String {
+    let records = damage.records.as_ref().map(|lost| {
+        let (first, last) = (lost.offsets.start, lost.offsets.end.saturating_sub(1));
+        format!(" ({}/{}, offsets {first} to {last})", lost.topic, lost.at.partition)
+    });
+    format!("{}: {}{}; no kept cut needs what is damaged", damage.object, damage.reason, records.unwrap_or_default())
 }
 
 fn damage_text(damage: &Damage) -> String {
