@@ -185,7 +185,8 @@ fn open_damage(view: &Archive, laws: &BackupLaws, reported: Reported) -> Result<
     };
     let is_settled = |damage: &Damage| {
         let is_lost = lacks_spare(damage) || damage.records.as_ref().is_some_and(|lost| laws.may_be_gone(lost));
-        let is_unneeded = damage.cuts.is_none() && damage.object.contains("/packs/");
+        let is_idle_catalog = damage.object.contains("/catalogs/") && verified.harmless.contains(damage);
+        let is_unneeded = damage.cuts.is_none() && (damage.object.contains("/packs/") || is_idle_catalog);
         let hurts_window = damage.cuts.is_some_and(|(_, last)| last.number >= floor);
         let is_reported = reported.window || (reported.pin && !hurts_window);
         is_unneeded || (is_lost && is_reported) || (is_of_pin(damage) && reported.pin)
@@ -194,11 +195,7 @@ fn open_damage(view: &Archive, laws: &BackupLaws, reported: Reported) -> Result<
     if (reported.pin && found.is_empty()) || (reported.window && found.iter().all(is_of_pin)) {
         return Ok(Some("the archivist reports damage, and there is none".to_owned()));
     }
-    Ok(verified
-        .damage
-        .iter()
-        .find(|damage| !is_settled(damage))
-        .map(|damage| format!("the archivist leaves {damage:?}")))
+    Ok(found.iter().find(|damage| !is_settled(damage)).map(|damage| format!("the archivist leaves {damage:?}")))
 }
 
 #[cfg(test)]

@@ -361,7 +361,9 @@ fn verify_never_passes_over_a_part_of_a_pinned_cut_because_of_passing_damage() {
             read += u64::from(op == Op::Read);
             (op == Op::Read && (read == wrong || read == wrong + 1)).then_some(Fault::Flip)
         });
-        let passed = block_on(archive.verify(false, &|_| {})).ok().filter(|verified| verified.damage.is_empty());
+        let passed = block_on(archive.verify(false, &|_| {}))
+            .ok()
+            .filter(|verified| verified.damage.is_empty() && verified.harmless.is_empty());
         assert!(passed.is_none_or(|verified| verified.objects >= objects), "read {wrong}");
     }
 }

@@ -145,8 +145,10 @@ fn read(
     Ok((logs, skipped))
 }
 
+/// All findings, with the harmless ones last.
 fn verify(archive: &Archive, read_data: bool) -> Vec<Damage> {
-    block_on(archive.verify(read_data, &|_| {})).unwrap().damage
+    let found = block_on(archive.verify(read_data, &|_| {})).unwrap();
+    [found.damage, found.harmless].concat()
 }
 
 fn expire(archive: &Archive, keep_ms: u64) -> Result<Expired> {

@@ -408,7 +408,7 @@ impl World {
     pub(super) fn assert_backed_up(&self) {
         assert!(self.restored(Moment::Cut(self.newest_cut())) == self.records(), "the newest cut has other records");
         let verified = block_on(self.archive.verify(true, &|_| {})).unwrap();
-        assert!(verified.damage.is_empty(), "{:?}", verified.damage);
+        assert!(verified.damage.is_empty() && verified.harmless.is_empty(), "{verified:?}");
     }
 
     /// The kinds of the problems that the archivist reports.

@@ -504,7 +504,8 @@ impl BackupLaws {
         let verified =
             block_on(archive.verify(true, &|_| {})).map_err(|error| self.cuts.broken("the history", &error))?;
         let law = if self.cuts.deleted.is_empty() { Law::CutsRestoreTheirEnds } else { Law::NothingNeededExpires };
-        holds(law, verified.damage.is_empty(), || format!("verify finds {:?}", verified.damage))?;
+        let found = [verified.damage, verified.harmless].concat();
+        holds(law, found.is_empty(), || format!("verify finds {found:?}"))?;
         let wanted = Wanted { moment: Moment::Latest, topics: Topics::All, groups: true, inexact: false };
         let latest = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken("the latest cut", &error))?;
         let (chosen, complete) = (latest.state.head().number, self.cuts.complete.last().copied().unwrap_or(0));
