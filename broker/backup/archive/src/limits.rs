@@ -77,7 +77,8 @@ pub const WALK_ITEMS_MAX: usize = 100_000;
 /// Unstored ends that `verify` remembers for a partition. With a longer backlog, it names some cuts too many as affected.
 pub const UNSTORED_ENDS_MAX: usize = 16;
 
-/// Findings that `verify` and `copy` list. The loss of one shared pack can hurt this many partitions.
+/// Findings that `verify` and `copy` list. The loss of one shared pack can hurt this many partitions. `verify` remembers as many
+/// again below log starts, in case those fall.
 pub const FINDINGS_MAX: usize = 10_000;
 
 /// Warnings about damaged objects in one answer. `verify` lists the others.

@@ -4,7 +4,8 @@
 //! finding names the records that are lost, and the cuts that need them. The pins of restores do not count, since they stay for a while
 //! after they were refused or have lapsed.
 //!
-//! A walk also comes by objects that no restore reads, and that the cluster therefore neither checks nor mends. Their damage is harmless.
+//! A walk also comes by objects that no restore reads, and that the cluster therefore neither checks nor mends. Their damage is harmless,
+//! unless it holds up an expiry.
 
 use crate::calls::concurrently;
 use crate::error::{ArchiveError, Result, tolerate};
@@ -33,7 +34,7 @@ pub struct Verified {
     pub objects: u64,
     pub bytes: u64,
     pub damage: Vec<Damage>,
-    /// Damage that hurts no restore, and that the cluster does not look for.
+    /// Damage that hurts no restore and no expiry, and that the cluster does not look for.
     pub harmless: Vec<Damage>,
     /// Findings that are not listed, because there are too many.
     pub omitted: u64,
@@ -103,7 +104,7 @@ impl Archive {
         let (oldest, newest) = if cuts > 0 { verifier.check(floor..=newest, newest).await? } else { (None, None) };
         let Verifier { checked, findings, .. } = verifier;
         let (damage, harmless, omitted) = (findings.of(Weight::Damage), findings.harmless(), findings.omitted);
-        if !findings.listed.is_empty() && self.floor().await? != floor {
+        if !findings.is_empty() && self.floor().await? != floor {
             return Err(ArchiveError::Conflict("cuts have expired while they were verified; verify again".to_owned()));
         }
         let warnings = match newest {
@@ -128,7 +129,7 @@ impl Archive {
         let mut verifier =
             Verifier { archive: self, read_data: false, progress: &|_| {}, floor, cuts: 0, checked, findings };
         verifier.check(needed, cut).await?;
-        Ok(verifier.findings.omitted == 0 && verifier.findings.weights.iter().all(|weight| *weight == Weight::Nothing))
+        Ok(verifier.findings.is_empty())
     }
 }
 
@@ -169,7 +170,7 @@ struct Flaws {
 }
 
 impl Verifier<'_> {
-    /// Cuts after `upto` only complete that one. Returns the first and the last of the others that could be read.
+    /// Cuts after `upto` serve only to complete it. Returns the first and the last readable cut up to that one.
     async fn check(&mut self, cuts: RangeInclusive<u64>, upto: u64) -> Result<(Option<CutLabel>, Option<CutLabel>)> {
         let mut harm = Harm { first: *cuts.start(), upto, ..Harm::default() };
         let mut walk = Walk::begin(self.archive, cuts, 0).await?;
@@ -330,16 +331,21 @@ struct Findings {
     listed: Vec<Damage>,
     /// One for each of those.
     weights: Vec<Weight>,
+    /// How many of those were added as [`Weight::Nothing`]. They have room of their own, so that they crowd out no others.
+    below_start: usize,
     omitted: u64,
 }
 
 impl Findings {
     /// Returns its number, if it is listed.
     fn add(&mut self, damage: ArchiveError, records: Option<LostRecords>, weight: Weight) -> Option<usize> {
-        if self.listed.len() >= FINDINGS_MAX {
-            self.omitted += 1;
+        let counts = weight != Weight::Nothing;
+        let taken = if counts { self.listed.len() - self.below_start } else { self.below_start };
+        if taken >= FINDINGS_MAX {
+            self.omitted += u64::from(counts);
             return None;
         }
+        self.below_start += usize::from(!counts);
         let (object, reason) = damage.into_object_and_reason();
         self.listed.push(Damage { object, reason, records, cuts: None, lost_cut: None });
         self.weights.push(weight);
@@ -348,6 +354,10 @@ impl Findings {
 
     fn add_alone(&mut self, damage: ArchiveError) {
         self.add(damage, None, Weight::Damage);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.omitted == 0 && self.weights.iter().all(|weight| *weight == Weight::Nothing)
     }
 
     fn of(&self, weight: Weight) -> Vec<Damage> {
@@ -395,6 +405,8 @@ struct Harm {
     /// No restore reads these until they are back.
     deleted: BTreeSet<TopicId>,
     losses: BTreeMap<TopicPartition, Vec<Loss>>,
+    /// For each partition, where the losses below its log start end that there was no room for.
+    unlisted: BTreeMap<TopicPartition, u64>,
     /// Findings that affect every cut until the next full one.
     broken_cuts: Vec<usize>,
     broken_catalog: Option<usize>,
@@ -416,7 +428,7 @@ impl Harm {
         if *step.link.numbers.start() <= self.upto { Weight::Damage } else { Weight::Harmless }
     }
 
-    /// The first cut that has been asked about, from this one on.
+    /// The later of this cut and the first that is asked about. None until that has been read.
     fn asked_since(&self, cut: CutLabel) -> Option<CutLabel> {
         self.oldest.map(|oldest| if cut.number < oldest.number { oldest } else { cut })
     }
@@ -448,6 +460,9 @@ impl Harm {
         let records = LostRecords { topic: at.topic.to_string(), at, offsets: offsets.clone(), max_timestamp };
         if let Some(finding) = findings.add(damage, Some(records), weight) {
             losses.push(Loss { finding, offsets, stretch: stretch.cloned(), generation: None, is_in_log: false });
+        } else if weight == Weight::Nothing {
+            let end = self.unlisted.entry(at).or_default();
+            *end = offsets.end.max(*end);
         }
     }
 
@@ -472,6 +487,9 @@ impl Harm {
         }
         if let Some(damage) = &step.damage {
             let need = Need { at, offsets: step.sealed.offsets.clone(), place: Err(damage.clone()) };
+            // An expiry cannot tell what the index needs, so it keeps everything older.
+            let holds_up_expiry = step.sealed.is_needed() || !damage.is_missing();
+            let weight = if holds_up_expiry { Weight::Damage } else { weight };
             self.lose(&need, Some(id), damage.clone(), weight, findings);
         }
         let (Some(earlier), Some(losses)) = (&step.earlier, self.losses.get_mut(&at)) else { return };
@@ -550,6 +568,7 @@ impl Harm {
         let now = Some(label(cut)).filter(|cut| cut.number <= self.upto);
         for (at, row) in rows_of(cut) {
             self.judge_losses(at, Some(row), findings);
+            self.judge_unlisted(at, row, findings);
             let (end, stored) = (end_of(row), stored_offset(copy_of(row)));
             let mut ends = self.unstored.remove(&at).unwrap_or_default();
             ends.retain(|(end, _)| *end > stored);
@@ -591,6 +610,17 @@ impl Harm {
         }
     }
 
+    /// Counts a finding if the row's start has fallen into losses that are not listed.
+    fn judge_unlisted(&mut self, at: TopicPartition, row: &pb::Row, findings: &mut Findings) {
+        let Some(&end) = self.unlisted.get(&at) else { return };
+        let copy = copy_of(row);
+        let is_in_copy = copy.index.is_some() && end > copy.first;
+        if !is_in_copy || end > row.start {
+            findings.omitted += u64::from(is_in_copy);
+            self.unlisted.remove(&at);
+        }
+    }
+
     fn name_topics(&self, findings: &mut Findings) {
         for records in findings.listed.iter_mut().filter_map(|damage| damage.records.as_mut()) {
             if let Some(name) = self.topics.get(&records.at.topic) {
@@ -607,5 +637,30 @@ impl Loss {
             None => self.offsets.end > tail_base(copy) && self.generation.is_none_or(|own| own == copy.generation),
         };
         is_in_copy && self.offsets.end > copy.first
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::partition;
+
+    #[test]
+    fn any_number_of_losses_below_the_log_start_counts_only_once_the_start_falls() {
+        let (mut harm, mut findings, at) = (Harm::default(), Findings::default(), partition(1, 0));
+        let end = FINDINGS_MAX as u64 + 1;
+        for base in 0..end {
+            let damage = ArchiveError::damaged(&format!("pack {base}"), "it is empty");
+            let need = Need { at, offsets: base..base + 1, place: Err(damage.clone()) };
+            harm.lose(&need, Some(&Bytes::new()), damage, Weight::Nothing, &mut findings);
+        }
+        let copy = pb::Copy { index: Some(pb::ObjectRef::default()), ..pb::Copy::default() };
+        let row = |start| pb::Row { start, copy: Some(copy.clone()), ..pb::Row::default() };
+        harm.judge_unlisted(at, &row(end), &mut findings);
+        assert!(findings.is_empty());
+        findings.add_alone(ArchiveError::damaged("cut 1", "it is empty"));
+        assert_eq!((findings.of(Weight::Damage).len(), findings.omitted), (1, 0));
+        harm.judge_unlisted(at, &row(end - 1), &mut findings);
+        assert_eq!(findings.omitted, 1);
     }
 }

@@ -82,7 +82,7 @@ fn whichever_object_is_damaged_or_removed_verify_names_exactly_the_cuts_that_can
             assert!(!all.is_empty() && all.iter().all(|damage| damage.object == name), "{what}: {all:#?}");
             assert!(harmless.is_empty() || name.contains("/packs/"), "{what}: {harmless:#?}");
             if way == "removed" {
-                assert_eq!(verify(&archive, false), findings, "{what}");
+                assert_eq!(verify(&archive, false), all, "{what}");
             }
             compare(&story, &archive, &findings, &what);
         }
@@ -90,7 +90,7 @@ fn whichever_object_is_damaged_or_removed_verify_names_exactly_the_cuts_that_can
 }
 
 #[test]
-fn after_an_expiry_a_lost_object_counts_only_if_a_kept_cut_cannot_be_restored() {
+fn after_an_expiry_a_lost_object_counts_only_if_it_breaks_a_kept_cut_or_holds_up_the_next_expiry() {
     // Cut 13 is full. Cut 15 completes cut 14, and has a seal and a catalog that no cut of the window has.
     for pinned in [14, 16] {
         let mut story = Story::long(14);
@@ -105,7 +105,8 @@ fn after_an_expiry_a_lost_object_counts_only_if_a_kept_cut_cannot_be_restored() 
             store.remove(&name);
             let is_needed = (floor..=40).chain([pinned]).any(|cut| restore(&archive, cut, false).is_err());
             let found = block_on(archive.verify(false, &|_| {})).unwrap();
-            assert_eq!(found.damage.is_empty(), !is_needed, "{name} with cut {pinned}: {found:#?}");
+            let hurts = is_needed || expire(&archive, 10_000).unwrap().holdup.is_some();
+            assert_eq!(found.damage.is_empty(), !hurts, "{name} with cut {pinned}: {found:#?}");
             harmless += found.harmless.len();
         }
         assert!(harmless > 0, "cut {pinned}");

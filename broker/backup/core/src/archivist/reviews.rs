@@ -37,13 +37,13 @@ struct Target {
     /// The first cut, and later that of the topics which have last come back, with only their rows.
     first: Box<State>,
     pass: Pass,
-    /// The topics that the passes have left out, or of which they have left out records that are back.
+    /// The topics that still need a pass: deleted ones, and those whose log start has fallen.
     left_out: BTreeSet<TopicId>,
-    /// The log starts below which the passes have left records out.
-    starts: BTreeMap<TopicPartition, u64>,
     /// The cut in which one of those is back, until it or a later one is loaded, and the last cut that was tried.
     undeleted_in: Option<u64>,
     tried: u64,
+    /// The log starts below which the passes have left records out.
+    starts: BTreeMap<TopicPartition, u64>,
     /// The cut whose objects are being checked, and the last one to come.
     cut: u64,
     last: u64,
@@ -56,7 +56,7 @@ struct Target {
     indexes: BTreeMap<TopicPartition, pb::ObjectRef>,
 }
 
-/// Those of the rows whose copies still have deleted records.
+/// The log starts of the partitions whose copies still have deleted records.
 fn log_starts(state: &State) -> impl Iterator<Item = (TopicPartition, u64)> {
     let rows = state.rows().iter().filter(|(_, row)| row.copy.as_ref().is_some_and(|copy| copy.first < row.start));
     rows.map(|(at, row)| (*at, row.start))
@@ -78,9 +78,9 @@ impl Target {
             first,
             pass,
             left_out,
-            starts,
             undeleted_in,
             tried,
+            starts,
             cut,
             last,
             resume_at: 0,

@@ -158,6 +158,7 @@ async fn check(opened: &Opened, id: HistoryId, arguments: &Verify) -> Result<Fin
         (0, _, _) if found.newest.is_some_and(|cut| cut.time_ms < due_ms) => {
             (Exit::ConditionFalse, format!("TOO OLD: there is no cut since {}", time(due_ms)))
         }
+        (0, _, true) if !found.harmless.is_empty() => (Exit::Ok, "no kept cut is damaged; see the warnings".to_owned()),
         (0, _, true) => (Exit::Ok, "no damage".to_owned()),
         (0, _, false) => (Exit::Ok, "no damage; the records themselves are checked only with --read-data".to_owned()),
         _ => (Exit::ConditionFalse, format!("DAMAGED: {}", counted(count, "finding"))),
