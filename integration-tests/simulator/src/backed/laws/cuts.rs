@@ -337,7 +337,8 @@ impl BackupLaws {
         };
         let (complete, broken) = (state.head().complete, |error| self.cuts.broken("the history", &error));
         let copy = block_on(Archive::open(store, keys, TestHost::new(0), original.id())).map_err(broken)?;
-        let damage = block_on(copy.verify(!copied.damage.is_empty(), &|_| {})).map_err(broken)?.damage;
+        let verified = block_on(copy.verify(!copied.damage.is_empty(), &|_| {})).map_err(broken)?;
+        let damage = [verified.damage, verified.harmless].concat();
         holds(Law::CutsRestoreTheirEnds, damage.is_empty() || !copied.damage.is_empty(), || {
             format!("verify finds {damage:?}")
         })?;
