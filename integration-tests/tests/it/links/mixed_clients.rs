@@ -1,10 +1,12 @@
 //! One client uses topics of a link and topics outside it.
 
 use super::{linked, numbers};
+use client::limits::ROUTING_TIMEOUT_MS;
 use client::{Consumer, ConsumerConfig, Error, Producer, ProducerConfig, ProducerRecord, Start, TransactionError};
 use integration_tests::kit::{Pair, runtime};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use transport::limits::CONNECT_TIMEOUT_MS;
 
 const TOPICS: [&str; 2] = ["shop.orders", "stock"];
 
@@ -118,17 +120,32 @@ fn a_client_whose_bootstrap_addresses_are_silent_does_not_use_the_local_topics_o
     assert!(refused.as_ref().is_err_and(Error::is_retriable), "{refused:?}");
 }
 
+/// Expects a new client to refuse its topic. A stall of the machine can make a cluster count as silent, so another client tries if one
+/// has taken long enough to give an address up.
+async fn expect_ambiguous(use_new_client: impl AsyncFn() -> Result<(), Error>) {
+    let patience = Duration::from_millis(CONNECT_TIMEOUT_MS.min(ROUTING_TIMEOUT_MS));
+    loop {
+        let began = Instant::now();
+        let outcome = use_new_client().await;
+        if matches!(outcome, Err(Error::AmbiguousTopic { .. })) {
+            return;
+        }
+        assert!(began.elapsed() >= patience, "no address was silent, but the outcome is {outcome:?}");
+    }
+}
+
 #[test]
 fn a_client_with_addresses_of_both_clusters_refuses_a_topic_in_no_link_if_both_answer() {
     let (pair, runtime) = (with_namesakes(), runtime());
     let both = [pair.east.bootstrap(), pair.west.bootstrap()].join(",");
     let start = || Producer::new(ProducerConfig::new(&both).expect("addresses"));
     runtime.block_on(in_time(async {
-        let refused = start().prepare(&"stock".into(), Duration::from_secs(30)).await;
-        assert!(matches!(refused, Err(Error::AmbiguousTopic { .. })), "{refused:?}");
-        let member = Consumer::new(ConsumerConfig::new(&both).expect("addresses"));
-        let refused = member.subscribe("stock", "counters").await;
-        assert!(matches!(refused, Err(Error::AmbiguousTopic { .. })), "{refused:?}");
+        expect_ambiguous(async || start().prepare(&"stock".into(), Duration::from_secs(30)).await).await;
+        expect_ambiguous(async || {
+            let member = Consumer::new(ConsumerConfig::new(&both).expect("addresses"));
+            member.subscribe("stock", "counters").await
+        })
+        .await;
     }));
     pair.east.kill_all();
     runtime.block_on(in_time(async {
