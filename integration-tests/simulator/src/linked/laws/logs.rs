@@ -45,6 +45,8 @@ struct Cursor {
     of: (Who, u32, u64),
     next: u64,
     last: Option<usize>,
+    /// The leader epoch of the record before `next`, if the log knows it.
+    epoch: Option<u32>,
     uncommitted: VecDeque<usize>,
     /// Below this offset, the log may lack committed batches of its history.
     skipped_to: u64,
@@ -88,6 +90,11 @@ pub(crate) fn read(log: &Log, mut next: u64, upto: u64) -> Result<Vec<(Header, B
         }
     }
     Ok(found)
+}
+
+/// The leader epoch of the record before an offset, even if that record is deleted.
+fn epoch_before(log: &Log, offset: u64) -> Option<u32> {
+    log.epochs().history_below(offset).last().map(|last| last.epoch)
 }
 
 /// Whether damage keeps a log from being read.
@@ -137,8 +144,8 @@ impl Tree {
             let passed = self.batches.iter_mut().filter(|it| it.writer != side && it.header.next_offset() <= start);
             passed.for_each(|batch| batch.is_skipped = true);
         }
-        let mut cursor =
-            known.unwrap_or(Cursor { of, next: start, last: None, uncommitted: VecDeque::new(), skipped_to: 0 });
+        let fresh = Cursor { of, next: start, last: None, epoch: None, uncommitted: VecDeque::new(), skipped_to: 0 };
+        let mut cursor = known.unwrap_or(fresh);
         let found = match read(log, cursor.next, end) {
             Err(_) if is_damaged => self.read_past_damage(node, partition, &mut cursor).unwrap_or_default(),
             found => found?,
@@ -151,7 +158,8 @@ impl Tree {
                 && header.record_count > 0
                 && self.covering(epoch, header.base_offset).is_none()
             {
-                self.take(side, &batch, header, cursor.last, start);
+                let parent = self.ending_at(header.base_offset, cursor.last, epoch_before(log, header.base_offset));
+                self.take(side, &batch, header, parent, start);
             }
             if let Some(number) = self.identify(&header, &batch)? {
                 self.judge_place(side, cursor.last, number)?;
@@ -160,6 +168,7 @@ impl Tree {
             }
             cursor.next = header.next_offset();
         }
+        cursor.epoch = epoch_before(log, cursor.next);
         let high_watermark = partition.replica().high_watermark();
         self.highest[side] = self.highest[side].max(high_watermark);
         cursor.skipped_to = if self.is_compacted { high_watermark } else { start };
@@ -212,9 +221,8 @@ impl Tree {
         (offset < self.end_of(*number)).then_some(*number)
     }
 
-    fn take(&mut self, writer: Side, batch: &Bytes, header: Header, last: Option<usize>, log_start: u64) {
+    fn take(&mut self, writer: Side, batch: &Bytes, header: Header, parent: Option<usize>, log_start: u64) {
         let is_marker = header.attributes.is_control();
-        let parent = self.ending_at(header.base_offset, last);
         // What the other cluster had at this offset was of another history.
         self.skipped_to[writer.other()] = self.skipped_to[writer.other()].min(header.base_offset);
         self.named.insert((header.leader_epoch.unwrap_or_default(), header.base_offset), self.batches.len());
@@ -231,14 +239,17 @@ impl Tree {
         });
     }
 
-    /// The batch with which a history ends at `end`, if `last` is the last one that a log still has of it.
-    fn ending_at(&self, end: u64, last: Option<usize>) -> Option<usize> {
+    /// The batch with which a history ends at `end`, if `last` is the last one that a log still has of it. Several histories
+    /// can have a batch there, so the epoch that the log has before `end` decides. Failing that, the newest batch is taken.
+    fn ending_at(&self, end: u64, last: Option<usize>, epoch: Option<u32>) -> Option<usize> {
         let fits = |number: &usize| {
             let batch = &self.batches[*number];
             let covers = batch.header.base_offset < end && end <= batch.header.next_offset();
             covers && batch.is_committed[batch.writer] && last.is_none_or(|last| self.leads_to(last, *number))
         };
-        last.filter(|last| self.end_of(*last) == end).or_else(|| (0..self.batches.len()).rev().find(fits))
+        last.filter(|last| self.end_of(*last) == end)
+            .or_else(|| self.covering(epoch?, end.checked_sub(1)?).filter(fits))
+            .or_else(|| (0..self.batches.len()).rev().find(fits))
     }
 
     /// Whether a batch is in the history that ends with `later`.
@@ -300,7 +311,7 @@ impl Tree {
     /// The last batch of the history that a replica's log belongs to.
     pub(super) fn tip(&self, side: Side, broker: BrokerId) -> Option<usize> {
         let cursor = self.cursors.get(&(side, broker))?;
-        self.ending_at(cursor.next, cursor.last)
+        self.ending_at(cursor.next, cursor.last, cursor.epoch)
     }
 
     /// It changes whenever a replica's log may have lost batches at its end.
@@ -360,12 +371,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_empty_log_is_of_the_history_that_has_its_last_epoch() {
+        let mut tree = Tree::default();
+        // Both clusters have written offset 0, and the second has done so later.
+        for (number, (side, epoch)) in [(Side::West, 7), (Side::East, 3)].into_iter().enumerate() {
+            let bytes = Bytes::from(archive::testing::batch(0, 1, epoch));
+            tree.take(side, &bytes, Header::parse(&bytes).unwrap(), None, 0);
+            tree.commit(side, number, &mut Tally::default());
+        }
+        assert_eq!([Some(7), Some(3), None].map(|epoch| tree.ending_at(1, None, epoch)), [Some(0), Some(1), Some(1)]);
+    }
+
+    #[test]
     fn a_retry_may_name_a_batch_that_was_never_copied_only_if_the_log_goes_on_from_it() {
         let mut tree = Tree::default();
         // Each batch has its number as its value. The first is of a history that was lost.
         for (number, (base, epoch)) in [(0, 0), (0, 1), (1, 1)].into_iter().enumerate() {
             let bytes = Bytes::from(archive::testing::batch(base, 1, epoch));
-            tree.take(Side::East, &bytes, Header::parse(&bytes).unwrap(), None, 0);
+            tree.take(Side::East, &bytes, Header::parse(&bytes).unwrap(), tree.ending_at(base, None, None), 0);
             tree.batches[number].values = vec![(base, number as u64)];
             tree.commit(Side::East, number, &mut Tally::default());
         }
@@ -373,7 +396,7 @@ mod tests {
         let of = (Who { id, life: 1 }, 0, 0);
         // The log starts at offset 1. It is empty, or has a copy that is not committed yet.
         for (next, last) in [(1, None), (2, Some(2))] {
-            let cursor = Cursor { of, next, last, uncommitted: last.into_iter().collect(), skipped_to: 1 };
+            let cursor = Cursor { of, next, last, epoch: None, uncommitted: last.into_iter().collect(), skipped_to: 1 };
             tree.cursors.insert((Side::West, id), cursor);
             assert_eq!(tree.committed_with(Side::West, Some(id), 0, &[1]), Some(1));
             assert_eq!(tree.committed_with(Side::West, Some(id), 0, &[0]), None);
